@@ -37,9 +37,10 @@
 //	both       SyncEnd     all batches of the sender are merged
 //
 // If both members start a session about one map, the session of the member with the smaller name
-// continues. A failed session is not resumed: the next session finds fewer differences. Among a
-// million entries, 100 differences cost about 70 KB, mostly for bucket digests. The session ID
-// salts sums and fingerprints, so that a collision does not last.
+// continues. A start that arrives after that member's SyncEnd is no tie, and is served next. A failed
+// session is not resumed: the next session finds fewer differences. Among a million entries, 100
+// differences cost about 70 KB, mostly for bucket digests. The session ID salts sums and
+// fingerprints, so that a collision does not last.
 //
 // HAZARD: a member can list up to a million fingerprints in one chunk, which costs about 50 MiB
 // while the session lasts. The Scheduler runs at most 5 sessions and serves 16; each direct call of

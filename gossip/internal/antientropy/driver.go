@@ -44,6 +44,10 @@ type driver struct {
 	done      chan struct{} // done is closed when err is final.
 	err       error
 	successor *driver // successor is the session that has replaced this session. It is set before the cancellation with errYielded.
+
+	// Peer.mu guards these fields.
+	ending   bool            // This side has sent SyncEnd, so the other member may consider the session over.
+	deferred *wire.SyncStart // deferred is the other member's next session, which finish serves.
 }
 
 // run drives the session until it completes or fails.
@@ -84,6 +88,11 @@ func (d *driver) carryOut(rd Ready) error {
 		}
 	}
 	for _, m := range rd.Messages {
+		if _, last := m.(wire.SyncEnd); last {
+			d.peer.mu.Lock()
+			d.ending = true
+			d.peer.mu.Unlock()
+		}
 		if err := d.peer.send(m); err != nil {
 			return err
 		}
@@ -102,7 +111,7 @@ func (d *driver) progress() {
 	}
 }
 
-// finish publishes the session's result, and releases its resources.
+// finish publishes the session's result, releases its resources, and serves a deferred start.
 func (d *driver) finish(err error) {
 	d.idle.Stop()
 	if err != nil {
@@ -113,9 +122,13 @@ func (d *driver) finish(err error) {
 	if d.peer.sessions[d.m] == d {
 		delete(d.peer.sessions, d.m)
 	}
+	next := d.deferred
 	d.peer.mu.Unlock()
 	d.transfer.Close()
 	close(d.done)
+	if next != nil {
+		d.peer.serve(*next)
+	}
 }
 
 // SyncMap makes one map equal on both members: it initiates a session, or waits for one that is
@@ -157,6 +170,10 @@ func (p *Peer) HandleSession(m wire.SyncMessage) {
 	}
 	d := p.sessionByID(m.InSession())
 	if d == nil {
+		// The member serves a session that has yielded here, because its start arrived late.
+		if _, isFirstReply := m.(wire.SyncWant); isFirstReply {
+			p.refuse(m.InSession(), "the session is over")
+		}
 		return
 	}
 	if refusal, ok := m.(wire.SyncRefuse); ok {
@@ -195,19 +212,16 @@ func (p *Peer) CancelSession(m Map, cause error) {
 
 // serve starts the responder for a session of the other member, or refuses the session.
 func (p *Peer) serve(start wire.SyncStart) {
-	refuse := func(reason string) {
-		_ = p.send(wire.SyncRefuse{Session: start.Session, Reason: reason}) // If the refusal is lost, the initiator times out.
-	}
 	m, inbound := p.member.Maps.Match(start.Map), p.scheduler.Inbound
 	switch {
 	case m == nil:
-		refuse("map " + start.Map.Name + " is not exchanged with this member")
+		p.refuse(start.Session, "map "+start.Map.Name+" is not exchanged with this member")
 		return
 	case !p.member.Maps.SameCluster():
-		refuse(errNotMerged.Error())
+		p.refuse(start.Session, errNotMerged.Error())
 		return
 	case !inbound.TryAcquire(1):
-		refuse("too many sessions")
+		p.refuse(start.Session, "too many sessions")
 		// If both members have started a session about this map at once, and the other member's
 		// takes precedence, that member has ignored ours.
 		if d := p.sessionOf(m); d != nil && d.role == initiator && p.winsTies() {
@@ -218,6 +232,7 @@ func (p *Peer) serve(start wire.SyncStart) {
 	d, opened := p.open(start.Session, m, responder)
 	if !opened {
 		inbound.Release(1)
+		d.serveAfter(start)
 		return
 	}
 	d.inbox <- start
@@ -228,6 +243,26 @@ func (p *Peer) serve(start wire.SyncStart) {
 	if !p.scheduler.cfg.Launch(func() { finish(d.run()) }) {
 		finish(errors.New("closed"))
 	}
+}
+
+// serveAfter handles a start that d takes precedence over. Normally the two sessions have crossed, and
+// the other member gives up its own. But a member that has received the end of d has no reason to do
+// so, and would wait for a reply until its timeout. Such a start is served once d is over.
+func (d *driver) serveAfter(start wire.SyncStart) {
+	p := d.peer
+	p.mu.Lock()
+	over := p.sessions[d.m] != d
+	if d.ending {
+		d.deferred = &start
+	}
+	p.mu.Unlock()
+	if over {
+		p.serve(start)
+	}
+}
+
+func (p *Peer) refuse(id wire.Session, reason string) {
+	_ = p.send(wire.SyncRefuse{Session: id, Reason: reason}) // If the refusal is lost, the other side times out.
 }
 
 // winsTies reports whether the other member's session continues when both members start one about
