@@ -25,11 +25,13 @@ import (
 // nothing. A component calls a later one only through a callback. here has the maps that this
 // member replicates, and elsewhere those that are configured only for other members.
 func (n *Node) assemble(here, elsewhere option.Set, hlc *crdt.Clock, random *rand.Rand) {
-	c, seed := &n.config, maphash.MakeSeed()
+	c := &n.config
+	seed := maphash.MakeSeed()
 	view := host.NewView(c.Host, c.Now)
 	opener := &hostmap.Opener{Kernel: n.kernel, View: view, Member: c.Node}
 
-	n.loop, n.on = loop.New(), new(feature.Hooks)
+	n.loop = loop.New()
+	n.on = new(feature.Hooks)
 	n.clock = &clocks{kernel: n.kernel, time: c.Now, keeper: clock.NewTimekeeper(c.MaxClockSkew),
 		openedAt: n.kernel.Now(), maxSkew: c.MaxClockSkew, syncInterval: c.SyncInterval}
 	n.maps = &table{loop: n.loop, configured: here, elsewhere: elsewhere, local: slices.Clone(c.Local),
@@ -46,9 +48,11 @@ func (n *Node) assemble(here, elsewhere option.Set, hlc *crdt.Clock, random *ran
 		self: c.Node, hlc: hlc, seed: seed, random: random}
 	n.progress = &progress{log: n.log, board: n.board, clock: n.clock, maps: n.maps, capture: n.capture, random: random,
 		self: c.Node, minAge: c.TombstoneMinAge, forgetAfter: c.ForgetAfter, stateless: c.stateless(), promisedAt: n.clock.openedAt}
-	former.held, former.restored = n.disk.rollout.isHeld, n.progress.resume
+	former.held = n.disk.rollout.isHeld
+	former.restored = n.progress.resume
 	n.binder.converter = &converter{log: n.log, board: n.board, clock: n.clock, hlc: hlc, self: c.Node, former: former, save: n.disk.save, restored: n.progress.resume}
-	n.binder.promiseNow, former.convert = n.progress.promiseNow, n.binder.converter.begin
+	n.binder.promiseNow = n.progress.promiseNow
+	former.convert = n.binder.converter.begin
 	n.health = &health{clock: n.clock, maps: n.maps, on: n.on, capture: n.capture}
 	n.binder.fault = n.health.fault
 	n.grace = &reloadGrace{maps: n.maps, health: n.health, byName: make(map[string]graceMap)}
@@ -58,7 +62,8 @@ func (n *Node) assemble(here, elsewhere option.Set, hlc *crdt.Clock, random *ran
 		capture: n.capture, disk: n.disk, scanner: n.scanner, binder: n.binder, progress: n.progress, drift: n.drift, health: n.health,
 		scanTick: max(min(feature.Tick, cmp.Or(c.ScanInterval, scanOnlyInterval)), minScanTick), slowHost: c.Host != nil}
 
-	n.capture.take, n.capture.reopened = n.replicator.takeBatches, n.binder.bindDue
+	n.capture.take = n.replicator.takeBatches
+	n.capture.reopened = n.binder.bindDue
 	n.scanner.LookUp = n.replicator.lookUpIn
 	n.scanner.Imported = func(ctx context.Context, m *feature.Map) {
 		n.replicator.scope.widen() // Other maps may have waited until all maps are live.
@@ -69,8 +74,14 @@ func (n *Node) assemble(here, elsewhere option.Set, hlc *crdt.Clock, random *ran
 // connect passes the cluster to the components. It is separate from assemble, because the cluster
 // can be opened only once the maps are known.
 func (n *Node) connect(c *gossip.Cluster) {
-	n.cluster, n.disk.cluster, n.patterns.cluster, n.binder.cluster = c, c, c, c
-	n.progress.cluster, n.health.cluster, n.grace.cluster, n.replicator.cluster = c, c, c, c
+	n.cluster = c
+	n.disk.cluster = c
+	n.patterns.cluster = c
+	n.binder.cluster = c
+	n.progress.cluster = c
+	n.health.cluster = c
+	n.grace.cluster = c
+	n.replicator.cluster = c
 	c.Handle(wire.AskHandover, n.handover.serve)
 	c.Handle(wire.AskSurvey, rehearsal.Answerer(func(ctx context.Context) (audit.Setup, error) { return n.auditor.current(ctx) }))
 }

@@ -152,7 +152,8 @@ func (bd *binder) addMap(c option.Parsed, shape mapwatch.Shape, kernel hostmap.M
 		kernel.Instruct(b.State)
 		bd.examineBound(b)
 	}
-	if b.Stage = feature.Bound; kernel == nil {
+	b.Stage = feature.Bound
+	if kernel == nil {
 		b.Stage = feature.Waiting
 		b.State.Unbind()
 	}
@@ -182,7 +183,8 @@ func (bd *binder) entriesName(c MapConfig) string {
 // including maps that a pattern found. Their type and sizes come from the saved state.
 func (bd *binder) addSaved(saved map[string]mapMeta) {
 	for _, c := range bd.patterns.expected(saved) {
-		bd.maps.targets, bd.maps.absent = append(bd.maps.targets, c), append(bd.maps.absent, absentMap{c, errWaiting})
+		bd.maps.targets = append(bd.maps.targets, c)
+		bd.maps.absent = append(bd.maps.absent, absentMap{c, errWaiting})
 	}
 	absent := bd.maps.absent[:0]
 	for _, a := range bd.maps.absent {
@@ -192,7 +194,9 @@ func (bd *binder) addSaved(saved map[string]mapMeta) {
 			continue
 		}
 		b := bd.addMap(a.Parsed, mapwatch.Shape{Target: a.Target, Type: was.Type, KeyBytes: was.KeyBytes, ValueBytes: was.ValueBytes}, nil)
-		b.gone, b.fields, b.outline = a.why, was.Fields, was.Outline
+		b.gone = a.why
+		b.fields = was.Fields
+		b.outline = was.Outline
 		bd.addCounts(b, was.Counters)
 	}
 	bd.maps.absent = absent
@@ -240,11 +244,13 @@ func (bd *binder) bindDue(ctx context.Context) {
 			case err != nil: // The replacement is gone again, and the loader may have emptied the old kernel map.
 				b.capture.validFrom = ignoreAll
 			default: // The target leads back to the old kernel map. Another Watch takes its records again.
-				if b.Replaced = false; b.capture.validFrom == ignoreAll {
+				b.Replaced = false
+				if b.capture.validFrom == ignoreAll {
 					bd.capture.outdate()
 				}
 			}
-			if b.setGone(err); m != nil {
+			b.setGone(err)
+			if m != nil {
 				bd.bindTo(ctx, b, m, nil)
 			}
 			// A standby writes nothing, so no refused write would reveal that a loader has frozen
@@ -270,7 +276,8 @@ func (bd *binder) ignoreReplaced() {
 			continue
 		}
 		m, gone := bd.opener.Successor(b.Parsed, b.Kernel)
-		if b.Replaced = m != nil || b.Replaced && gone != nil; m != nil {
+		b.Replaced = m != nil || b.Replaced && gone != nil
+		if m != nil {
 			b.capture.validFrom = ignoreAll
 			b.scan.EndScans() // the target may lead back to this map before another Watch is there
 			m.Close()
@@ -322,7 +329,8 @@ func (bd *binder) bindTo(ctx context.Context, b *binding, m hostmap.Map, err err
 	b.noteTypes()
 	b.scan.Drained, b.capture.validFrom = false, bd.clock.now()
 	if fresh { // Until it is replaced, the Watch reports changes of the old kernel map.
-		b.capture.validFrom, b.capture.wasWatched = ignoreAll, false
+		b.capture.validFrom = ignoreAll
+		b.capture.wasWatched = false
 	}
 	m.Instruct(b.State)
 	for _, f := range bd.on.Rebound {
@@ -355,7 +363,8 @@ func (bd *binder) setOutline(b *binding, text string) {
 func (bd *binder) rebind(b *binding) {
 	bd.clock.read()
 	now := bd.clock.now()
-	b.saved, b.refills = nil, b.refills && b.scan.LastScan.IsZero()
+	b.saved = nil
+	b.refills = b.refills && b.scan.LastScan.IsZero()
 	b.scan.Rebind()
 	// Keys that only the new kernel map has get a version that loses to every write, because the
 	// cluster may have an entry for them that has not arrived yet.
@@ -424,7 +433,9 @@ func (bd *binder) announce(ctx context.Context, b *binding) {
 			refusal = errors.Join(refusal, bd.cluster.Add(shape))
 		}
 		_ = bd.loop.Call(ctx, func() {
-			if b.refusal, b.announcement = refusal, announcedLate; refusal != nil {
+			b.refusal = refusal
+			b.announcement = announcedLate
+			if refusal != nil {
 				b.announcement = unannounced // importDue tries again
 			}
 			bd.setOutline(b, b.outline) // The kernel map may have been replaced meanwhile.

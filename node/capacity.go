@@ -19,7 +19,8 @@ import (
 func (bd *binder) measure(b *binding) gossip.Room {
 	capacity := hostmap.CapacityOf(b.Shape, bd.kernel).Within(b.Kernel)
 	if b.Direction == DirectionSend { // the agent inserts nothing
-		capacity.Writable, capacity.Reason = capacity.Elements, ""
+		capacity.Writable = capacity.Elements
+		capacity.Reason = ""
 	}
 	if capacity.Reason != b.capacity.Reason && capacity.Reason != "" {
 		bd.log.Warn("map holds fewer entries than its max_entries", "map", b.Name, "why", capacity.Reason)
@@ -49,7 +50,8 @@ func (n *Node) discountEvicted(b *binding, held []crdt.Slot, report *RoleReport)
 	}); err != nil || m.Kernel == nil {
 		return err
 	}
-	held, present := slices.Sorted(slices.Values(held)), 0
+	held = slices.Sorted(slices.Values(held))
+	present := 0
 	err := scan.Reader{}.Read(ctx, m.Kernel, func(c scan.Chunk) error {
 		return m.Call(ctx, func() {
 			for i := range c.Len {
@@ -72,7 +74,8 @@ func (n *Node) discountEvicted(b *binding, held []crdt.Slot, report *RoleReport)
 		})
 	}
 	if err != nil && !errors.Is(err, ErrStopped) {
-		report.Error, err = fmt.Sprintf("cannot tell how many entries the kernel evicted: %v", err), nil
+		report.Error = fmt.Sprintf("cannot tell how many entries the kernel evicted: %v", err)
+		err = nil
 	}
 	return err
 }

@@ -23,13 +23,17 @@ type misses struct {
 // attributeMisses updates the misses of a map in each tick.
 func (cp *capturer) attributeMisses(_ context.Context, view *feature.Map, _ int64) {
 	b := cp.maps.bindingOf(view)
-	m, stamps := &b.capture.misses, b.State.Counters.SettleStamps
+	m := &b.capture.misses
+	stamps := b.State.Counters.SettleStamps
 	if m.reported {
 		total := max(m.total, cp.counts(b).Missed)
-		m.open, m.total = m.open+total-m.total, total
+		m.open = m.open + total - m.total
+		m.total = total
 	}
 	found := min(m.open, stamps-m.stamps)
-	m.found, m.open, m.stamps = m.found+found, m.open-found, stamps
+	m.found += found
+	m.open -= found
+	m.stamps = stamps
 	// The lookups of a scan outlast it a little, so the misses stay open for one more tick.
 	if !m.reported && !m.scanning {
 		m.open = 0

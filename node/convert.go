@@ -245,7 +245,9 @@ func (cv *converter) end(b *binding) {
 // convertLate does the steps of a conversion between the iterations of other maps. The kernel map of
 // b is put aside meanwhile, so that nothing reads or changes the partial store by it.
 func (bd *binder) convertLate(ctx context.Context, b *binding) {
-	b.next, b.Kernel, b.Stage = b.Kernel, nil, feature.Waiting
+	b.next = b.Kernel
+	b.Kernel = nil
+	b.Stage = feature.Waiting
 	b.State.Unbind()
 	ctx = context.WithoutCancel(ctx) // The end of the event loop ends the work.
 	bd.loop.Go(func() {

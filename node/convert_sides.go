@@ -55,7 +55,8 @@ func (b *binding) noteTypes() {
 
 // resumeSides takes over what an earlier run or a former map knew. A kernel map has the later types.
 func (b *binding) resumeSides(was savedConversion) {
-	b.sides.completeness, b.sides.types = was.completeness, was.Types
+	b.sides.completeness = was.completeness
+	b.sides.types = was.Types
 	b.noteTypes()
 }
 
@@ -76,7 +77,8 @@ func (pr *progress) reviewSides(b *binding, now int64) {
 	s := &b.sides
 	filled, _ := pr.cluster.Filled(b.Name) // Once this is true, the layouts of the members are known.
 	if pr.cluster.Layouts(b.Name) != nil {
-		s.apartAt, s.sawOther = now, true
+		s.apartAt = now
+		s.sawOther = true
 	}
 	switch {
 	case b.State.IsComplete():

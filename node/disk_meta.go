@@ -133,7 +133,8 @@ func (kept stateMeta) entriesOf(name string) (entries string, ok bool) {
 
 // encode returns the text for state.Dir.Meta.
 func (kept stateMeta) encode() ([]byte, error) {
-	if kept.Version = plainMetaVersion; kept.packMarks() {
+	kept.Version = plainMetaVersion
+	if kept.packMarks() {
 		kept.Version = metaVersion
 	}
 	return json.Marshal(kept)
@@ -171,7 +172,8 @@ func openStateDir(c disk.Config) (*disk.Writer, *state.Saved, stateMeta, error) 
 	}
 	var kept stateMeta
 	if saved.Meta != nil {
-		if kept, err = decodeMeta(saved.Meta); err != nil {
+		kept, err = decodeMeta(saved.Meta)
+		if err != nil {
 			c.Log.Error("started without the saved state: its list of maps and members cannot be read", "error", err)
 			kept = stateMeta{}
 		}

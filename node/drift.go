@@ -44,12 +44,15 @@ func (hd *hostDrift) begin() {
 // followNames rereads this host's interfaces and the lookup tables that fields refer to. It
 // rewrites the elements that hold an interface index or a row number that has changed.
 func (hd *hostDrift) followNames() {
-	began, named := hd.clock.wall(hd.clock.now()), make(map[*binding]*schema.Host)
-	interfaces, importing := false, false
+	began := hd.clock.wall(hd.clock.now())
+	named := make(map[*binding]*schema.Host)
+	interfaces := false
+	importing := false
 	for b := range hd.maps.withKernel() {
 		if t := b.Translation(); t.HasNames() && b.Stage != feature.Leaving {
 			named[b] = t.Host()
-			interfaces, importing = interfaces || t.HasInterfaces(), importing || b.Stage != feature.Live
+			interfaces = interfaces || t.HasInterfaces()
+			importing = importing || b.Stage != feature.Live
 		}
 	}
 	if interfaces {
@@ -57,7 +60,8 @@ func (hd *hostDrift) followNames() {
 	}
 	// Renumbering waits during the first scan of a kernel map, which must read the elements by the
 	// earlier numbering.
-	renamed, save := interfaces && !importing && hd.view.TakeMoved(), false
+	renamed := interfaces && !importing && hd.view.TakeMoved()
+	save := false
 	confirmed := !importing && len(named) > 0 && !(interfaces && hd.view.Moved())
 	for _, b := range hd.maps.all {
 		if named[b] == nil {
@@ -77,7 +81,8 @@ func (hd *hostDrift) followNames() {
 			}
 		}
 		if moved || tables.Rows {
-			b.scan.Lost, save = b.scan.Lost || moved || tables.Unknown, true
+			b.scan.Lost = b.scan.Lost || moved || tables.Unknown
+			save = true
 			b.State.Backlog.Retry(b.State.Backlog.Refused()+b.State.Backlog.Excused(), hd.clock.now())
 		}
 	}
@@ -105,7 +110,8 @@ func (hd *hostDrift) followClocks() {
 	if was == nil {
 		return
 	}
-	host, now := hd.view.Host(), hd.clock.now()
+	host := hd.view.Host()
+	now := hd.clock.now()
 	by := time.Duration(host.Booted - was.Booted)
 	if by > 0 {
 		hd.missedAt = now

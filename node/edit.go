@@ -157,7 +157,8 @@ func (n *Node) editable(ctx context.Context, mapName string) (*edit.Map, error) 
 	}); err != nil {
 		return nil, err
 	}
-	rp, m := n.replicator, &edit.Map{Name: mapName}
+	rp := n.replicator
+	m := &edit.Map{Name: mapName}
 	var leased feature.Lease
 	var config MapConfig
 	var sums *reconcile.Counts
@@ -176,7 +177,8 @@ func (n *Node) editable(ctx context.Context, mapName string) (*edit.Map, error) 
 		m.Format = edit.Format{Shape: b.HostShape(), Declared: b.DeclaredKey(), Fields: b.Translation(), Capacity: capacity.Writable}
 		config = b.MapConfig
 		m.Renews = b.State.List.ExpiresUnowned()
-		m.Options, m.DeletesCount = b.MapOptions, b.State.EditDeletesCount()
+		m.Options = b.MapOptions
+		m.DeletesCount = b.State.EditDeletesCount()
 		if filled, why := n.cluster.Filled(mapName); !filled {
 			m.Unfilled = why
 		}
@@ -194,7 +196,8 @@ func (n *Node) editable(ctx context.Context, mapName string) (*edit.Map, error) 
 	m.Format.Key, m.Format.Value = hostmap.DeclaredLayouts(leased.Kernel)
 	m.Format.DumpKey, m.Format.DumpValue = leased.Kernel.Layouts()
 	put := profilePut(config)
-	m.Format.DefaultValue, m.Format.ValueExample = put.Default[m.Format.Shape.ValueBytes], put.Example
+	m.Format.DefaultValue = put.Default[m.Format.Shape.ValueBytes]
+	m.Format.ValueExample = put.Example
 	if m.Format.Declared.TakesAddresses(&m.Format.Shape) {
 		m.Format.Members = n.memberAddrs()
 	}
@@ -221,7 +224,8 @@ func profilePut(c MapConfig) profile.Put {
 func (rp *replicator) edit(ctx context.Context, m feature.Lease, sums *reconcile.Counts, f func(edit.Iteration)) error {
 	isLive := false
 	err := m.Call(ctx, func() {
-		if isLive = m.Map.Stage == feature.Live; isLive {
+		isLive = m.Map.Stage == feature.Live
+		if isLive {
 			rp.clock.read()
 			now := rp.clock.now()
 			f(edit.Iteration{State: m.Map.State, Counts: sums, Wall: rp.clock.wall(now), Now: now, CarryOut: func() { rp.carryOut(applyLimit) }})

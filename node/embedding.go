@@ -69,7 +69,10 @@ func (n *Node) Config() Config { return *n.given.Load().clone() }
 // recordReload makes Config return the settings that Reload has taken from c.
 func (n *Node) recordReload(c Config) {
 	n.recordConfig(func(next *Config) {
-		next.Maps, next.Local, next.Join, next.Keyring = c.Maps, c.Local, c.Join, c.Keyring
+		next.Maps = c.Maps
+		next.Local = c.Local
+		next.Join = c.Join
+		next.Keyring = c.Keyring
 	})
 }
 

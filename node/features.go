@@ -29,7 +29,9 @@ func (n *Node) features() []feature.Feature {
 		WasStandby: func(m *feature.Map) bool { return n.maps.bindingOf(m).wasStandby() },
 		Refills:    func(m *feature.Map) bool { return n.maps.bindingOf(m).refills },
 	})
-	n.binder.rules, n.binder.checkLinks, n.health.expireProblem = n.lifetime.Rules, n.lifetime.CheckLinks, n.lifetime.ExpireProblem
+	n.binder.rules = n.lifetime.Rules
+	n.binder.checkLinks = n.lifetime.CheckLinks
+	n.health.expireProblem = n.lifetime.ExpireProblem
 	counts := &countsFeature{host: host, maps: n.maps, self: n.config.Node, spend: n.scanner.SpendOnExchanges,
 		ready: func() bool {
 			ready, _ := n.cluster.Ready()

@@ -49,7 +49,8 @@ func (f *firstReads) reportGuesses(m *feature.Map, g reconcile.Guesses) {
 	earlier := status.MapStatus{Name: m.Name, FirstRead: &r}
 	f.host.Board.Fill(&earlier)
 	whole := *earlier.FirstRead
-	whole.Guessed, whole.GuessedExample = r.Guessed, r.GuessedExample
+	whole.Guessed = r.Guessed
+	whole.GuessedExample = r.GuessedExample
 	f.host.Board.Extend(finding.FirstRead(m.Name, r), finding.FirstRead(m.Name, whole), "guessed", g.Elements)
 }
 

@@ -86,14 +86,16 @@ func (p *formerMaps) add(b *binding) {
 	was := b.describe(p.boot())
 	was.Boot = p.boot()
 	if b.Shape.ID == 0 && b.saved != nil { // This run has never seen a kernel map.
-		was.Boot, was.ID = b.saved.Boot, b.saved.ID
+		was.Boot = b.saved.Boot
+		was.ID = b.saved.ID
 	}
 	f := p.record(b.Name, was)
 	f.store = b.State.Store
 	f.Unfilled = b.converts() && b.State.Refilling()
 	staysInPlace := b.next != nil && b.saved != nil && b.saved.kernelMap() == kernelMapID{p.boot(), b.next.Shape().ID}
 	if staysInPlace && b.converts() {
-		f.matchesKernel, f.standings = true, b.unwritten()
+		f.matchesKernel = true
+		f.standings = b.unwritten()
 	}
 	if c := b.counts; c != nil {
 		store := c.store.State.Store

@@ -57,7 +57,10 @@ func (n *Node) Handover(ctx context.Context, member string) (HandoverReport, err
 	}
 	written, err := h.run(ctx, &o)
 	var now Role
-	if stopped := n.loop.Call(context.Background(), func() { h.offered, now = "", n.maps.hostRole() }); stopped != nil && err != nil {
+	if stopped := n.loop.Call(context.Background(), func() {
+		h.offered = ""
+		now = n.maps.hostRole()
+	}); stopped != nil && err != nil {
 		return HandoverReport{}, fmt.Errorf("%w during the handover to %s: start the agent, and see in 'mapgossip members' which host is active", stopped, member)
 	}
 	if err != nil {
@@ -82,7 +85,8 @@ type offer struct {
 
 // begin returns the offer to a member, or why there is none. It runs on the event loop.
 func (h *handover) begin(to string) (offer, error) {
-	n, r := h.n, h.n.maps.roles
+	n := h.n
+	r := h.n.maps.roles
 	names, err := n.withRoles(nil)
 	if err != nil {
 		return offer{}, fmt.Errorf("%w: move the address without a handover", err)
@@ -288,7 +292,8 @@ func (h *handover) transfer(ctx context.Context, of func(*reconcile.Map, reconci
 				b, t = current, of(current.State, h.n.lifetime.Dependents(&current.Map))
 			}
 			if t == nil || b != current || t.Step(now, h.n.clock.wall(now)) {
-				t, names = nil, names[1:]
+				t = nil
+				names = names[1:]
 			}
 		})
 	}

@@ -66,9 +66,12 @@ func (h *handover) background(work func(context.Context), done func()) {
 // member has taken over. r has the roles of the named maps, and changes is handover.changes from
 // when r was read.
 func (h *handover) follow(ctx context.Context, r roles, names []string, changes uint64) {
-	n, partner, step := h.n, r.To, wire.HandoverPoll
+	n := h.n
+	partner := r.To
+	step := wire.HandoverPoll
 	if r.From != "" {
-		partner, step = r.From, wire.HandoverAwait
+		partner = r.From
+		step = wire.HandoverAwait
 	}
 	active := h.third(ctx, partner, names)
 	if active == "" {
@@ -135,7 +138,9 @@ func (h *handover) answer(ctx context.Context, from string, ask wire.HandoverAsk
 		refused = h.start(from, ask)
 		r := h.n.maps.roles
 		state = h.step
-		state.Role, state.To, state.From = string(h.n.maps.hostRole()), r.To, r.From
+		state.Role = string(h.n.maps.hostRole())
+		state.To = r.To
+		state.From = r.From
 		if h.offered != "" {
 			state.To = h.offered
 		}
@@ -145,8 +150,11 @@ func (h *handover) answer(ctx context.Context, from string, ask wire.HandoverAsk
 
 // start begins the step that a member asks for.
 func (h *handover) start(from string, ask wire.HandoverAsk) error {
-	n, r, changes := h.n, h.n.maps.roles, h.changes
-	change, active := roleChange{since: &changes}, n.maps.hostRole() == RoleActive
+	n := h.n
+	r := h.n.maps.roles
+	changes := h.changes
+	change := roleChange{since: &changes}
+	active := n.maps.hostRole() == RoleActive
 	var work func(context.Context) (written int, faults []string)
 	switch ask.Step {
 	case wire.HandoverPoll, wire.HandoverNotify:
@@ -158,12 +166,14 @@ func (h *handover) start(from string, ask wire.HandoverAsk) error {
 		if active || r.To != "" || h.step.Busy {
 			return nil
 		}
-		change.role, change.to = RoleStandby, from
+		change.role = RoleStandby
+		change.to = from
 	case wire.HandoverCheck:
 		faults := h.conflicts(from, ask.Maps)
 		work = func(ctx context.Context) (int, []string) { return 0, append(faults, h.unfit(ctx, from)...) }
 	case wire.HandoverFill, wire.HandoverRefill:
-		change.role, change.from = RoleActive, from
+		change.role = RoleActive
+		change.from = from
 		if ask.Step == wire.HandoverRefill && active {
 			change.from = r.From
 		}
@@ -203,7 +213,8 @@ func (h *handover) change(ctx context.Context, c roleChange) (written int, fault
 		return 0, []string{err.Error()}
 	}
 	for _, r := range reports {
-		if written += r.Written; r.Error != "" {
+		written += r.Written
+		if r.Error != "" {
 			faults = append(faults, fmt.Sprintf("map %s: %s", r.Map, r.Error))
 		}
 	}

@@ -127,7 +127,8 @@ func (h *health) missing(b *binding) gossip.Missing {
 	// On standby, the entries beyond an LRU map's capacity count as missing, because a takeover
 	// would evict them.
 	if recent, excess := b.State.LRU.Cache.Missing(); b.State.Standby.On() {
-		m.Waiting, m.Evicted = m.Waiting+excess, recent
+		m.Waiting += excess
+		m.Evicted = recent
 	} else {
 		m.Evicted = max(recent, excess)
 	}

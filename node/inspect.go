@@ -153,8 +153,10 @@ func (n *Node) lookUpHostKey(ctx context.Context, mapName string, key []byte) (i
 func (rp *replicator) copyOf(ctx context.Context, mapName string, key []byte) (inspect.Lookup, error) {
 	l := inspect.Lookup{Map: mapName, Key: key}
 	err := rp.maps.withMap(ctx, mapName, func(b *binding) error {
-		shape, kernel := b.Shape, b.Kernel
-		l.Declared, l.Expire = b.DeclaredKey(), b.Expire
+		shape := b.Shape
+		kernel := b.Kernel
+		l.Declared = b.DeclaredKey()
+		l.Expire = b.Expire
 		if len(key) != shape.KeyBytes {
 			return fmt.Errorf("key of map %s: %w: it has %d bytes, keys of this map have %d", mapName, ErrKey, len(key), shape.KeyBytes)
 		}
@@ -178,7 +180,9 @@ func (rp *replicator) copyOf(ctx context.Context, mapName string, key []byte) (i
 			}
 			c.Kernel = gossip.KernelValue{Read: read, Present: read && found.Present, Value: found.Value}
 		}
-		l.Shape, l.Kernel, l.Own = shape, kernel, c
+		l.Shape = shape
+		l.Kernel = kernel
+		l.Own = c
 		return nil
 	})
 	return l, err

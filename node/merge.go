@@ -102,7 +102,8 @@ func (m *merger) mergeDuring(write func()) {
 	}()
 	for some := range slices.Chunk(m.left[:min(len(m.left), feature.MergeLimit)], reconcile.PrefetchKeys) {
 		n := m.mergePlain(some)
-		if m.left = m.left[n:]; n < len(some) {
+		m.left = m.left[n:]
+		if n < len(some) {
 			break
 		}
 	}

@@ -46,7 +46,8 @@ func (v rehearsalView) Members() []gossip.Member { return inspect.FoldCounts(v.n
 func (v rehearsalView) Carriers() map[string]gossip.Carriers { return v.n.cluster.Carriers() }
 
 func (v rehearsalView) Host(ctx context.Context) (h rehearsal.Host, err error) {
-	n, boot := v.n, v.n.kernel.Boot()
+	n := v.n
+	boot := v.n.kernel.Boot()
 	err = n.loop.Call(ctx, func() {
 		h = rehearsal.Host{Node: n.config.Node, Maps: slices.Clone(n.maps.targets), HasRole: boot == "" || n.maps.roles.Boot == boot, Kernel: n.kernel}
 	})
@@ -91,7 +92,8 @@ func (v rehearsalView) Differing(ctx context.Context, member, mapName string, ea
 	})
 	for bucket, digest := range digests {
 		for chunk := (gossip.BucketChunk{More: digest != x.Digests[bucket]}); chunk.More && err == nil; {
-			if chunk, err = x.Bucket(ctx, bucket, chunk.Next); err == nil {
+			chunk, err = x.Bucket(ctx, bucket, chunk.Next)
+			if err == nil {
 				err = each(chunk.Entries)
 			}
 		}
@@ -104,7 +106,8 @@ func (v rehearsalView) Read(ctx context.Context, f func(lookup func(string) *reh
 }
 
 func (v rehearsalView) lookup(name string) *rehearsal.Map {
-	n, m := v.n, &rehearsal.Map{Unusable: errWaiting}
+	n := v.n
+	m := &rehearsal.Map{Unusable: errWaiting}
 	b := n.maps.byName[name]
 	if b == nil {
 		m.Parsed, _ = n.maps.target(name)
@@ -115,25 +118,34 @@ func (v rehearsalView) lookup(name string) *rehearsal.Map {
 		return m
 	}
 	view := &mapReader{Store: b.State.Store, b: b, links: n.lifetime.Links(&b.Map), now: n.config.Now()}
-	m.Parsed, m.Store, m.Shape, m.Unusable = b.Parsed, view, b.Shape, b.gone
+	m.Parsed = b.Parsed
+	m.Store = view
+	m.Shape = b.Shape
+	m.Unusable = b.gone
 	if b.Kernel == nil {
 		m.Unusable = cmp.Or(b.gone, errWaiting)
 		return m
 	}
-	m.Elements, m.Frozen, m.Standby, m.Capacity = view, b.frozen, b.State.Standby.On(), b.State.LRU.Cache.Demand(b.State.LRU.Cache.Capacity())
+	m.Elements = view
+	m.Frozen = b.frozen
+	m.Standby = b.State.Standby.On()
+	m.Capacity = b.State.LRU.Cache.Demand(b.State.LRU.Cache.Capacity())
 	capacity := b.capacity
 	if !b.Shape.Evicts() {
 		capacity = capacity.Without(b.Translation().Subset())
 	}
-	m.Writable, m.WritableReason = capacity.Writable, capacity.Reason
+	m.Writable = capacity.Writable
+	m.WritableReason = capacity.Reason
 	m.AllocatorFault, m.NeedsFields = portsProblem(&b.Map), n.sampling.missing(&b.Map)
 	_, m.Refusal = b.State.Backlog.Pending()
 	for _, l := range view.links {
-		link, to := rehearsal.Link{Text: l.Text, To: l.To, Parts: l.Parts, Resolved: l.Resolved()}, hostmap.Map(nil)
+		link := rehearsal.Link{Text: l.Text, To: l.To, Parts: l.Parts, Resolved: l.Resolved()}
+		var to hostmap.Map
 		if other := n.maps.byName[l.To]; other != nil && other.Kernel != nil {
 			to, link.Misfit = other.Kernel, l.Misfit(other.Kernel)
 		}
-		m.Compiled, view.linked = append(m.Compiled, link), append(view.linked, to)
+		m.Compiled = append(m.Compiled, link)
+		view.linked = append(view.linked, to)
 	}
 	return m
 }

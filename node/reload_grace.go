@@ -45,7 +45,8 @@ func (g *reloadGrace) kernelMaps() map[string][]uint32 {
 // begin starts the grace after a reload of a ready member. before is the result of kernelMaps
 // before that reload.
 func (g *reloadGrace) begin(before map[string][]uint32) {
-	census, members := g.cluster.Census(), g.cluster.Members()
+	census := g.cluster.Census()
+	members := g.cluster.Members()
 	for _, c := range g.maps.targets {
 		if was, begun := g.byName[c.Name]; begun && was.finishedAt == 0 || !g.inProgress(c.Name) {
 			continue

@@ -235,7 +235,8 @@ func (rp *replicator) takeBatches(writes int, batches ...mapwatch.Batch) {
 	if !rp.slowHost { // If reading the host's clocks may be slow, they are checked only once a second, in housekeep.
 		rp.drift.followClocks()
 	}
-	now, first := rp.clock.now(), int64(0)
+	now := rp.clock.now()
+	first := int64(0)
 	for i := range batches {
 		batch := &batches[i]
 		rp.capture.translateBatch(batch)
@@ -358,7 +359,8 @@ func (rp *replicator) lookUpAll(b *binding, keys []string) [][]reconcile.Content
 	var scratch []byte
 	all := hostmap.ContentsOf(b.Kernel, keys)
 	for i, key := range keys {
-		if scratch = append(scratch[:0], key...); len(all[i]) != 1 || !b.State.Expects(scratch, all[i][0]) {
+		scratch = append(scratch[:0], key...)
+		if len(all[i]) != 1 || !b.State.Expects(scratch, all[i][0]) {
 			all[i], _ = rp.lookUp(b, []byte(key), all[i]...)
 		}
 	}

@@ -118,7 +118,8 @@ func (s *sampling) scanning(b *feature.Map) feature.ScanHooks {
 		return feature.ScanHooks{}
 	}
 	s.monitor(b).sampled = b.State.Store.Digest()
-	sampler, first := s.monitor(b).Lend(), true
+	sampler := s.monitor(b).Lend()
+	first := true
 	if sampler == nil {
 		sampler = s.newSampler(b)
 	}

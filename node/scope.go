@@ -46,7 +46,9 @@ func (s *scope) visited() []*binding {
 // reset prepares the scope for the next iteration.
 func (s *scope) reset() {
 	clear(s.named)
-	s.confined, s.widened, s.named = false, false, s.named[:0]
+	s.confined = false
+	s.widened = false
+	s.named = s.named[:0]
 }
 
 // family returns a map and all maps that links connect it with, in either direction and through any

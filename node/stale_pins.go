@@ -75,7 +75,8 @@ func (sp *stalePins) check(now int64) {
 		}
 		replaced := audit.Replacements(sp.kernel, programs, shapes)
 		_ = sp.loop.Call(context.Background(), func() { // The call fails only after the Node has stopped.
-			sp.running, sp.due = false, now+int64(pause)
+			sp.running = false
+			sp.due = now + int64(pause)
 			sp.mark(replaced)
 			sp.markUnused(programs, err == nil, shapes)
 		})
@@ -139,6 +140,7 @@ func (sp *stalePins) markUnused(programs []mapwatch.Program, listed bool, checke
 // kernel does not know.
 func writtenShape(b *binding) mapwatch.Shape {
 	s := b.HostShape()
-	s.ID, s.Target = b.Kernel.IDs()[0], b.Target
+	s.ID = b.Kernel.IDs()[0]
+	s.Target = b.Target
 	return s
 }

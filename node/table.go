@@ -35,7 +35,8 @@ type table struct {
 }
 
 func (tb *table) add(b *binding) {
-	tb.all, tb.views = append(tb.all, b), append(tb.views, &b.Map)
+	tb.all = append(tb.all, b)
+	tb.views = append(tb.views, &b.Map)
 	tb.byName[b.Name] = b
 	clear(tb.families)
 }

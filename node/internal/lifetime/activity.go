@@ -43,7 +43,8 @@ func (a *activity) Subscribe(on *feature.Hooks) {
 // rules returns the options of a map in the form that reconcile.Map takes.
 func (a *activity) rules(c *option.Parsed) reconcile.Options {
 	o := a.host.Targets().Rules(c, a.scanInterval, a.hasTimer)
-	o.HasTimer, o.Static = a.hasTimer(c.Name), !c.HasVolatileField()
+	o.HasTimer = a.hasTimer(c.Name)
+	o.Static = !c.HasVolatileField()
 	for _, m := range a.host.Maps() {
 		if m.Name == c.Name && c.ImpliedTimer() > 0 {
 			o.Timer = m.Translation().TimerIdle()
@@ -94,7 +95,8 @@ func (a *activity) changedBeside(m *feature.Map) (latest *feature.Map) {
 	at := int64(0)
 	for _, other := range a.host.Maps() {
 		if other.State.Conns.Activity.Changed() > at && a.areBeside(m, other) {
-			latest, at = other, other.State.Conns.Activity.Changed()
+			latest = other
+			at = other.State.Conns.Activity.Changed()
 		}
 	}
 	return latest
@@ -127,7 +129,8 @@ func (a *activity) expireProblem(m *feature.Map) string {
 		// If the options "refresh" and "fields" have revealed no packets, the advice is worded as
 		// if they were not set.
 		if m.State.Conns.Activity.HidesUse() {
-			declared.Refresh, declared.FieldList = 0, nil
+			declared.Refresh = 0
+			declared.FieldList = nil
 		}
 		return option.ExpireRefused(&declared, cmp.Or(evidence, "elements of another map changed"))
 	case m.State.Conns.Uses.ExpireWaits(now):

@@ -76,7 +76,8 @@ func (f *deadlines) governed() []*feature.Map {
 // those of their dependents, are new. Otherwise a dependent could stay in an old map without its
 // parent, and the program's collector finds dependents only through their parents.
 func (f *deadlines) sweepBeforeRefill(scanned *feature.Map) {
-	maps, now := f.governed(), f.host.Now()
+	maps := f.governed()
+	now := f.host.Now()
 	if !slices.Contains(maps, scanned) || slices.ContainsFunc(maps, func(m *feature.Map) bool { return !m.State.Conns.Deadlines.Refills() }) {
 		return
 	}
@@ -120,7 +121,8 @@ func (f *deadlines) sweep(ctx context.Context) error {
 		for slot, more := crdt.Slot(0), true; more; slot += sweepSlots {
 			if err := f.host.Loop.Call(ctx, func() {
 				now := f.host.Now()
-				if more = m.Kernel != nil && m.State.Conns.Deadlines.Of != nil && slot < m.State.Store.Slots(); more {
+				more = m.Kernel != nil && m.State.Conns.Deadlines.Of != nil && slot < m.State.Store.Slots()
+				if more {
 					f.restorer.Sweep(m.State, slot, slot+sweepSlots, f.host.Wall(now), now)
 				}
 				busy += f.host.Now() - now

@@ -67,7 +67,8 @@ func (f *impliedExpiry) startMarkPhase(ctx context.Context, m *feature.Map, now 
 	f.host.Loop.Go(func() {
 		err := f.markAll(ctx, maps, now)
 		_ = f.host.Loop.Call(ctx, func() {
-			if f.marking = false; err != nil {
+			f.marking = false
+			if err != nil {
 				return // The next scan requests another mark phase.
 			}
 			for _, lease := range maps {
@@ -83,7 +84,8 @@ func (f *impliedExpiry) markAll(ctx context.Context, maps []feature.Lease, began
 		for slot, more := crdt.Slot(0), true; more; {
 			err := lease.Call(ctx, func() {
 				now := f.host.Now()
-				wall, slots := f.host.Wall(now), lease.Map.State.Store.Slots()
+				wall := f.host.Wall(now)
+				slots := lease.Map.State.Store.Slots()
 				if len(lease.Map.Links) == 0 {
 					slots = 0
 				}

@@ -99,7 +99,8 @@ func (f *impliedTimers) readPrograms(ctx context.Context, m *feature.Map, e *tim
 }
 
 func (f *impliedTimers) leaveAlone(m *feature.Map, e *timerEvidence, why error) {
-	e.hidden, e.deletes = true, false
+	e.hidden = true
+	e.deletes = false
 	ignored := finding.Finding{Map: m.Name, Evidence: "map " + m.Name + ": its values have a bpf_timer, and the agent leaves it alone",
 		Remedy: "if that timer deletes its element, add timer=" + m.IdleTimeout.String()}
 	f.host.Board.Set(finding.CodeTimerIgnored.With(ignored), "why", why)

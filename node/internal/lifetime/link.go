@@ -75,7 +75,9 @@ func (l *Link) Misfit(to hostmap.Map) error {
 // configuration has changed. A map with links must have a kernel map.
 func (linked *linkedMap) compiled() []Link {
 	if m, s := linked.view, &linked.source; s.kernel != m.Kernel || s.types != m.Types || !slices.Equal(s.links, m.Links) {
-		s.links, s.types, s.kernel = m.Links, m.Types, m.Kernel
+		s.links = m.Links
+		s.types = m.Types
+		s.kernel = m.Kernel
 		linked.links, linked.err = Compile(m.Parsed, m.Kernel)
 		linked.generation++
 	}
@@ -131,7 +133,8 @@ func (k *linkFollower) noteResult(linked *linkedMap, l *Link, there bool, to *fe
 		}
 		l.misses = 0
 	case entries+to.Translation().Subset().Private() > 0:
-		if l.misses++; l.misses >= MaxMisses {
+		l.misses++
+		if l.misses >= MaxMisses {
 			linked.err = fmt.Errorf("keeps %s: elements in use lead to none there, so nothing expires there, and other hosts can end these: name the parts in the order of its keys, with their padding (0x00)", l.To)
 		}
 	}

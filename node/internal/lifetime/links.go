@@ -76,7 +76,8 @@ func newLinkFollower(host feature.Host, a *activity) *linkFollower {
 func (k *linkFollower) Subscribe(on *feature.Hooks) {
 	on.Added.Add(func(m *feature.Map) {
 		linked := &linkedMap{view: m}
-		k.maps, k.byName[m.Name] = append(k.maps, linked), linked
+		k.maps = append(k.maps, linked)
+		k.byName[m.Name] = linked
 		m.State.Conns.SetLinks(k.dependentsOf(m))
 	})
 	on.Removed.Add(func(m *feature.Map) {
@@ -219,7 +220,8 @@ func (k *linkFollower) followUses() bool {
 
 // follow keeps the dependents of one parent alive, and notes those that are parents themselves.
 func (k *linkFollower) follow(u use, wall, now int64) {
-	linked, m := u.of, u.of.view
+	linked := u.of
+	m := u.of.view
 	if m.Kernel == nil {
 		return
 	}
@@ -282,7 +284,8 @@ func (k *linkFollower) keepPending(_ context.Context, m *feature.Map, now int64)
 // All maps get the time of the map that lags most, because a parent can keep a dependent alive
 // through a third map.
 func (k *linkFollower) advanceWatermark(now int64) {
-	at, scanned := now, now
+	at := now
+	scanned := now
 	for _, linked := range k.maps {
 		switch m, isParent := linked.view, len(linked.view.Links) > 0; {
 		case m.Kernel == nil:

@@ -48,7 +48,8 @@ func (o owners) update(m *feature.Map, now int64) {
 		if !ready && !dismissed && now-o.startedAt < int64(gossip.RestartTime) {
 			return reconcile.Presence{Unmet: true}
 		}
-		progress, wall := m.State.Store.Progress(), o.host.Wall(now)
+		progress := m.State.Store.Progress()
+		wall := o.host.Wall(now)
 		silence := max(wall-progress.Seen(member), 0)
 		return reconcile.Presence{
 			// The absence counts from this agent's start at the earliest, because packets may have

@@ -73,14 +73,17 @@ func (f *preexisting) resolve(m *feature.Map) {
 	}
 	state.resolved = m.Scans.ReadFrom
 	f.host.Widen()
-	busy, evidence, anywhere := false, reconcile.Evidence{}, reconcile.Writers{}
+	busy := false
+	evidence := reconcile.Evidence{}
+	anywhere := reconcile.Writers{}
 	for other := range f.maps {
 		evidence.Add(other.State, other.Scans.ReadFrom, f.host.Now())
 	}
 	// Skip Writers.Add below unless a decision depends on it, because it reads a whole store.
 	matters := m.State.Conns.Preexisting.Disputes() > 0 || evidence.Withholds()
 	for other := range f.maps {
-		if busy = busy || other.State.Conns.Preexisting.Changing(); matters && f.sharedByAll(m, other) {
+		busy = busy || other.State.Conns.Preexisting.Changing()
+		if matters && f.sharedByAll(m, other) {
 			anywhere.Add(other.State.Store)
 		}
 	}
@@ -118,7 +121,8 @@ func (f *preexisting) sharedByAll(m, other *feature.Map) bool {
 // added, compared with what loaders and programs had written. It waits until the overrides have
 // paused, see overrideQuiet.
 func (f *preexisting) report(m *feature.Map, now int64) {
-	state, o := f.maps[m], m.State.Conns.Preexisting.Overrides()
+	state := f.maps[m]
+	o := m.State.Conns.Preexisting.Overrides()
 	if state == nil {
 		return
 	}
@@ -126,14 +130,16 @@ func (f *preexisting) report(m *feature.Map, now int64) {
 		if state.counted == (reconcile.Overrides{}) {
 			state.began = now
 		}
-		state.counted, state.latest = o, now
+		state.counted = o
+		state.latest = now
 	}
 	over := now-state.latest >= overrideQuiet && m.Stage == feature.Live && m.State.Conns.Preexisting.Watching() == 0 && f.host.Filled(m.Name)
 	if o != (reconcile.Overrides{}) && (over || now-state.began >= overrideEvery) {
 		reported := m.State.FirstRead.TakeReported()
 		f.logPreexisting(m, o, reported)
 		f.logReplaced(m, o.Replaced, reported)
-		state.counted, state.shared = reconcile.Overrides{}, state.shared+o.Shared
+		state.counted = reconcile.Overrides{}
+		state.shared += o.Shared
 		m.State.Conns.Preexisting.Reported()
 	}
 	// Each round of a program's cleanup makes the agent add a few elements again, so log them at
@@ -141,7 +147,8 @@ func (f *preexisting) report(m *feature.Map, now int64) {
 	if state.shared > 0 && (state.sharedAt == 0 || now-state.sharedAt >= overrideEvery) {
 		f.host.Log.Info("added deleted elements again, because another host also had them before its agent ran; to remove them, delete them on that host, too",
 			"map", m.Name, "added", state.shared)
-		state.sharedAt, state.shared = now, 0
+		state.sharedAt = now
+		state.shared = 0
 	}
 }
 

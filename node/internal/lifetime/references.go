@@ -128,7 +128,8 @@ func (c *referenceCounter) follow(m *feature.Map, r reconcile.Ready) {
 		adopt := func(op mapwatch.Op) {
 			if slot, known := m.State.Store.Find(op.Key); known {
 				if key := refs.keyOf[reference{linkedElement{parent, slot}, i}]; key != "" {
-					refs.adopted[key], refs.due = true, append(refs.due, key)
+					refs.adopted[key] = true
+					refs.due = append(refs.due, key)
 				}
 			}
 		}
@@ -160,7 +161,8 @@ func (r *references) followDependents(m *feature.Map, ready reconcile.Ready) {
 	before := len(r.due)
 	for _, op := range ready.Write {
 		if !op.Delete {
-			r.adopted[string(op.Key)], r.due = true, append(r.due, string(op.Key))
+			r.adopted[string(op.Key)] = true
+			r.due = append(r.due, string(op.Key))
 		}
 	}
 	r.raise(m, len(r.due)-before)
@@ -172,8 +174,10 @@ func (r *references) note(to *feature.Map, ref reference) {
 	is := ""
 	if e, known := ref.of.view.State.Store.At(ref.slot); known && !e.Deleted {
 		key, _ := hostmap.Refer(ref.of.links[ref.link].Key, ref.of.view.Kernel, e, to.Kernel)
-		if is = string(key); is != "" && e.Version.Member != r.self && reconcile.ShowsUse(e.Version) && !r.adopted[is] {
-			r.adopted[is], r.due = true, append(r.due, is)
+		is = string(key)
+		if is != "" && e.Version.Member != r.self && reconcile.ShowsUse(e.Version) && !r.adopted[is] {
+			r.adopted[is] = true
+			r.due = append(r.due, is)
 		}
 	}
 	was := r.keyOf[ref]
@@ -181,14 +185,16 @@ func (r *references) note(to *feature.Map, ref reference) {
 		return
 	}
 	if was != "" {
-		if r.counts[was]--; r.counts[was] == 0 {
+		r.counts[was]--
+		if r.counts[was] == 0 {
 			delete(r.counts, was)
 		}
 		delete(r.keyOf, ref)
 		r.ended[was] = excess{}
 	}
 	if is != "" {
-		r.keyOf[ref], r.due = is, append(r.due, is)
+		r.keyOf[ref] = is
+		r.due = append(r.due, is)
 		r.counts[is]++
 	}
 }
@@ -216,8 +222,11 @@ func (c *referenceCounter) maintain(_ context.Context, m *feature.Map, _ int64) 
 
 // recount counts all references anew.
 func (r *references) recount(m *feature.Map, from []parentMap) {
-	r.from, r.due = from, nil
-	r.keyOf, r.counts, r.ended = make(map[reference]string), make(map[string]int), make(map[string]excess)
+	r.from = from
+	r.due = nil
+	r.keyOf = make(map[reference]string)
+	r.counts = make(map[string]int)
+	r.ended = make(map[string]excess)
 	for _, parent := range from {
 		for i, l := range parent.of.links {
 			for slot := crdt.Slot(0); l.To == m.Name && slot < parent.of.view.State.Store.Slots(); slot++ {
@@ -243,7 +252,8 @@ func (r *references) surplus(m *feature.Map, key string) (by int64, own []byte) 
 		return 0, nil
 	}
 	// The count is signed, because a program may have decremented it below zero.
-	count, unused := layout.Layout{Kind: layout.Int, Bytes: r.field.Place.Bytes}.Load(value[r.field.Place.At:]), 64-8*r.field.Place.Bytes
+	count := layout.Layout{Kind: layout.Int, Bytes: r.field.Place.Bytes}.Load(value[r.field.Place.At:])
+	unused := 64 - 8*r.field.Place.Bytes
 	return int64(count)<<unused>>unused - int64(r.counts[key]), own
 }
 
@@ -291,7 +301,8 @@ func (c *referenceCounter) lowerCounts(m *feature.Map) {
 		if was.since >= known {
 			continue
 		}
-		if left--; left < 0 {
+		left--
+		if left < 0 {
 			break
 		}
 		delete(r.ended, key)

@@ -69,7 +69,8 @@ func (f *subsets) update() []holder {
 		// mistake a replicated dependent for an unreplicated element.
 		defer h.End()
 	}
-	f.holders, f.current = nil, true
+	f.holders = nil
+	f.current = true
 	for _, m := range f.host.Maps() {
 		f.add(m, m, &Link{})
 		links := f.links.linksOf(m)

@@ -56,7 +56,8 @@ func (f *timers) scanning(m *feature.Map) feature.ScanHooks {
 	first := !t.Scanned && m.IdleTimeout > 0
 	var stopped [][]byte
 	hooks := feature.ScanHooks{Compared: func(c scan.Chunk) {
-		if t.Unread = err; armed != nil {
+		t.Unread = err
+		if armed != nil {
 			if first {
 				stopped = append(stopped, m.Translation().FindStopped(m.State, c, armed, f.host.Now())...)
 			}
@@ -89,7 +90,8 @@ func (f *timers) follow(m *feature.Map, r reconcile.Ready) {
 	if t == nil {
 		return
 	}
-	fields, active := m.Translation(), f.active(m)
+	fields := m.Translation()
+	active := f.active(m)
 	var stop [][]byte
 	for i := range r.Write {
 		op := &r.Write[i]
@@ -129,7 +131,8 @@ func (f *timers) follow(m *feature.Map, r reconcile.Ready) {
 		for key := range t.Due {
 			keys = append(keys, []byte(key))
 		}
-		if t.Err = t.Start(keys); t.Err == nil {
+		t.Err = t.Start(keys)
+		if t.Err == nil {
 			clear(t.Due)
 		}
 	}
@@ -165,7 +168,8 @@ func (f *timers) poll(m *feature.Map, keys int, keyAt func(i int) []byte, armed 
 			continue
 		}
 		if own, err := fields.HostKey(key); err == nil && armed(own) {
-			shared, host = append(shared, key), append(host, own)
+			shared = append(shared, key)
+			host = append(host, own)
 		}
 	}
 	if len(host) == 0 {

@@ -38,7 +38,8 @@ func (s sweeper) sweep(ctx context.Context, m *feature.Map, _ int64) {
 		return
 	}
 	s.swept[m] = copies
-	bound, into := m.Lease(s.host.Loop.Call), m.Into
+	bound := m.Lease(s.host.Loop.Call)
+	into := m.Into
 	s.host.Loop.Go(func() {
 		for one, evicts := range copies.Into() {
 			err := scan.Reader{}.Read(ctx, one, func(c scan.Chunk) error {
