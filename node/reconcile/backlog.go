@@ -132,9 +132,11 @@ func (b *Backlog) take(ops []mapwatch.Op, limit int) []mapwatch.Op {
 // next returns the slot of an entry to write now, or false if there is none.
 func (b *Backlog) next() (crdt.Slot, bool) {
 	for b.writes.Len() > 0 {
+		slot := b.writes.Pop()
 		// flagWrite is clear if a local change has replaced the entry since it was queued. No write
 		// is needed then.
-		if slot := b.writes.Pop(); b.keys.unset(slot, flagWrite) && !b.HoldsBack(slot) && !b.conns.withholds(slot) {
+		queued := b.keys.unset(slot, flagWrite)
+		if queued && !b.HoldsBack(slot) && !b.conns.withholds(slot) {
 			return slot, true
 		}
 	}

@@ -130,7 +130,10 @@ func (d *Deadlines) endOrphans(now int64) {
 		if m.keys.last(orphanedAt, slot) >= d.swept || m.Unsettled.find(e.Key) != nil || ended == dropLimit {
 			d.lapse(slot)
 			d.wanted = true
-		} else if _, won, _ := m.mergeChange(crdt.Entry{Key: e.Key, Deleted: true, Version: byProxy(e.Version)}, now); won {
+			continue
+		}
+		_, won, _ := m.mergeChange(crdt.Entry{Key: e.Key, Deleted: true, Version: byProxy(e.Version)}, now)
+		if won {
 			ended++
 			m.Counters.Expired++
 			m.keys.synced(slot)

@@ -404,7 +404,8 @@ func (f *Preexisting) publish(cur crdt.Entry, v crdt.Version, now int64) {
 	m := f.m
 	adopted := cur.Version.Member != f.m.member
 	cur.Version = v
-	if slot, won, _ := m.mergeChange(cur, now); won { // The only error is a wrong size, and cur comes from the store.
+	slot, won, _ := m.mergeChange(cur, now) // The only error is a wrong size, and cur comes from the store.
+	if won {
 		m.FirstRead.prevailed(slot, cur)
 		// If the element was replicated from another host, its timer is stopped. As the new owner,
 		// this host must start it.
@@ -572,7 +573,8 @@ func (f *Preexisting) claimDependents(e crdt.Entry, now int64) {
 // merge ends a lost dispute by merging the rival entry.
 func (f *Preexisting) merge(slot crdt.Slot, d dispute, now int64, won func(crdt.Slot, string)) {
 	f.disputes[slot] = dispute{phase: lost}
-	if _, merged, _ := f.m.Receive(d.rival, d.from, false, now); merged { // After an error, anti-entropy offers the entry again.
+	_, merged, _ := f.m.Receive(d.rival, d.from, false, now) // After an error, anti-entropy offers the entry again.
+	if merged {
 		won(slot, d.from)
 	}
 }

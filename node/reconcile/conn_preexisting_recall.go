@@ -72,7 +72,8 @@ func (f *Preexisting) endRecall() {
 			continue
 		}
 		// Merge fails only if the reconfiguration has changed the size of the keys.
-		if slot, won, _ := m.Store.Merge(crdt.Entry{Key: []byte(key), Deleted: true, Version: crdt.Version{Time: r.time, Member: m.member}}); won {
+		slot, won, _ := m.Store.Merge(crdt.Entry{Key: []byte(key), Deleted: true, Version: crdt.Version{Time: r.time, Member: m.member}})
+		if won {
 			m.out.Save = append(m.out.Save, slot)
 		}
 	}

@@ -56,7 +56,8 @@ func (m *Map) yieldsToWrite(slot crdt.Slot, e *crdt.Entry, kernel []Content, now
 		return false
 	}
 	m.keys.unset(slot, flagWrite)
-	if u := m.unsettleScanned(e.Key, kernel[written], now, now); older >= 0 {
+	u := m.unsettleScanned(e.Key, kernel[written], now, now)
+	if older >= 0 {
 		u.older = new(kernel[older]) // The agent's next run must not take this CPU's value for a change.
 	}
 	m.Backlog.postpone(slot)

@@ -81,7 +81,8 @@ func (l *LRU) Surplus() (entries []crdt.Entry) {
 // Drop drops an entry, unless its key has a newer one by now.
 func (l *LRU) Drop(e crdt.Entry, now int64) {
 	m := l.m
-	if slot, won, _ := l.mergeDrop(dropOf(e), "", now); won {
+	slot, won, _ := l.mergeDrop(dropOf(e), "", now)
+	if won {
 		m.out.Unrecorded = append(m.out.Unrecorded, slot)
 	}
 }

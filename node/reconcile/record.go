@@ -54,7 +54,8 @@ func (m *Map) Record(c mapwatch.Change, wall, now int64) (crdt.Slot, bool) {
 func (m *Map) recordKey(c *mapwatch.Change, now int64) bool {
 	switch {
 	case c.Kind == mapwatch.Touched:
-		if u := m.Unsettled.touch(c.Key, c.Captured, now); u.touched == c.Captured {
+		u := m.Unsettled.touch(c.Key, c.Captured, now)
+		if u.touched == c.Captured {
 			u.cpu = c.CPU
 		}
 	case m.options.PerCPU && !m.options.AnyCPU && m.recordSome(c, now):
