@@ -121,7 +121,11 @@ func (au *auditor) auditUnshared(ctx context.Context) finding.List {
 	for {
 		var setup audit.Setup
 		var was *finding.List
-		if au.loop.Call(ctx, func() { setup, was = au.setup(), au.unshared.Load() }) != nil {
+		err := au.loop.Call(ctx, func() {
+			setup = au.setup()
+			was = au.unshared.Load()
+		})
+		if err != nil {
 			return nil
 		}
 		r, _ := audit.Run(ctx, setup)

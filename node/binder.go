@@ -215,6 +215,24 @@ func (bd *binder) bindDue(ctx context.Context) {
 		bd.setTargets(ctx, targets)
 	}
 	bd.followPins(ctx)
+	bd.openAbsent(ctx)
+	for _, b := range bd.maps.all {
+		if b.Stage == feature.Leaving || b.conversion != nil {
+			continue
+		}
+		if b.Kernel != nil {
+			bd.checkKernelMap(ctx, b)
+		} else if bd.clock.now() >= b.retryAt {
+			m, err := bd.opener.Open(b.Parsed)
+			bd.bindTo(ctx, b, m, err)
+		}
+	}
+	bd.capture.renewIfDue(ctx)
+	bd.importDue(ctx)
+}
+
+// openAbsent adds the configured maps whose kernel maps have appeared.
+func (bd *binder) openAbsent(ctx context.Context) {
 	absent := bd.maps.absent[:0]
 	for _, a := range bd.maps.absent {
 		m, err := bd.opener.Open(a.Parsed)
@@ -229,43 +247,36 @@ func (bd *binder) bindDue(ctx context.Context) {
 		absent = append(absent, a)
 	}
 	bd.maps.absent = absent
-	for _, b := range bd.maps.all {
-		if b.Stage == feature.Leaving || b.conversion != nil {
-			continue
-		}
-		if b.Kernel == nil && bd.clock.now() >= b.retryAt {
-			m, err := bd.opener.Open(b.Parsed)
-			bd.bindTo(ctx, b, m, err)
-		} else if b.Kernel != nil {
-			m, err := bd.opener.Successor(b.Parsed, b.Kernel)
-			switch {
-			case !b.Replaced || m != nil:
-				b.Replaced = false
-			case err != nil: // The replacement is gone again, and the loader may have emptied the old kernel map.
-				b.capture.validFrom = ignoreAll
-			default: // The target leads back to the old kernel map. Another Watch takes its records again.
-				b.Replaced = false
-				if b.capture.validFrom == ignoreAll {
-					bd.capture.outdate()
-				}
-			}
-			b.setGone(err)
-			if m != nil {
-				bd.bindTo(ctx, b, m, nil)
-			}
-			// A standby writes nothing, so no refused write would reveal that a loader has frozen
-			// the map.
-			if b.State.Standby.On() && !b.frozen {
-				d, err := bd.kernel.Describe(b.Target)
-				b.frozen = err == nil && d.Frozen
-			}
-			for _, f := range bd.on.Checked {
-				f(&b.Map)
-			}
+}
+
+// checkKernelMap notes whether a loader has replaced, removed or frozen the kernel map of b, and
+// binds b to the replacement.
+func (bd *binder) checkKernelMap(ctx context.Context, b *binding) {
+	m, err := bd.opener.Successor(b.Parsed, b.Kernel)
+	switch {
+	case !b.Replaced || m != nil:
+		b.Replaced = false
+	case err != nil: // The replacement is gone again, and the loader may have emptied the old kernel map.
+		b.capture.validFrom = ignoreAll
+	default: // The target leads back to the old kernel map. Another Watch takes its records again.
+		b.Replaced = false
+		if b.capture.validFrom == ignoreAll {
+			bd.capture.outdate()
 		}
 	}
-	bd.capture.renewIfDue(ctx)
-	bd.importDue(ctx)
+	b.setGone(err)
+	if m != nil {
+		bd.bindTo(ctx, b, m, nil)
+	}
+	// A standby writes nothing, so no refused write would reveal that a loader has frozen
+	// the map.
+	if b.State.Standby.On() && !b.frozen {
+		d, err := bd.kernel.Describe(b.Target)
+		b.frozen = err == nil && d.Frozen
+	}
+	for _, f := range bd.on.Checked {
+		f(&b.Map)
+	}
 }
 
 // ignoreReplaced discards the captured changes and ends the scans of the kernel maps that a loader
@@ -276,7 +287,7 @@ func (bd *binder) ignoreReplaced() {
 			continue
 		}
 		m, gone := bd.opener.Successor(b.Parsed, b.Kernel)
-		b.Replaced = m != nil || b.Replaced && gone != nil
+		b.Replaced = m != nil || (b.Replaced && gone != nil)
 		if m != nil {
 			b.capture.validFrom = ignoreAll
 			b.scan.EndScans() // the target may lead back to this map before another Watch is there
@@ -325,9 +336,13 @@ func (bd *binder) bindTo(ctx context.Context, b *binding, m hostmap.Map, err err
 	}
 	bd.examineBound(b)
 	bd.log.Info("map was reopened", "map", b.Name, "replaced", m.Shape().ID != b.Shape.ID, "target", b.Target, "id", m.Shape().ID, "before", b.Shape.ID)
-	b.Kernel, b.Shape, b.Stage, b.gone = m, m.Shape(), feature.Bound, nil
+	b.Kernel = m
+	b.Shape = m.Shape()
+	b.Stage = feature.Bound
+	b.gone = nil
 	b.noteTypes()
-	b.scan.Drained, b.capture.validFrom = false, bd.clock.now()
+	b.scan.Drained = false
+	b.capture.validFrom = bd.clock.now()
 	if fresh { // Until it is replaced, the Watch reports changes of the old kernel map.
 		b.capture.validFrom = ignoreAll
 		b.capture.wasWatched = false
@@ -453,7 +468,11 @@ func (bd *binder) reportLacking() {
 		}
 	}
 	for _, b := range bd.maps.all {
-		if _, wanted := bd.maps.target(b.Name); wanted && b.gone != nil && !(b.announcement == withdrawn && bd.patterns.hasEnded(b.Name)) {
+		if _, wanted := bd.maps.target(b.Name); !wanted || b.gone == nil {
+			continue
+		}
+		ended := b.announcement == withdrawn && bd.patterns.hasEnded(b.Name)
+		if !ended {
 			names = append(names, b.Name)
 		}
 	}
@@ -475,9 +494,17 @@ func (bd *binder) parts() (parts []gossip.Part) {
 			continue
 		}
 		b := bd.maps.byName[c.Name]
-		part := gossip.Part{Map: c.Name, Members: c.MemberPatterns, Role: string(bd.maps.role(c.MapConfig)), Deletion: deletion.Report(c.MapOptions),
-			Deaf: c.Direction == DirectionSend || b != nil && b.frozen, Mute: c.Direction == DirectionReceive,
-			Incoming: c.Apply == ApplyTakeover && bd.maps.roles.From != "", Stale: b != nil && b.staleBy != 0, Faulty: b != nil && bd.fault(b) != ""}
+		part := gossip.Part{
+			Map:      c.Name,
+			Members:  c.MemberPatterns,
+			Role:     string(bd.maps.role(c.MapConfig)),
+			Deletion: deletion.Report(c.MapOptions),
+			Deaf:     c.Direction == DirectionSend || (b != nil && b.frozen),
+			Mute:     c.Direction == DirectionReceive,
+			Incoming: c.Apply == ApplyTakeover && bd.maps.roles.From != "",
+			Stale:    b != nil && b.staleBy != 0,
+			Faulty:   b != nil && bd.fault(b) != "",
+		}
 		if i := slices.IndexFunc(bd.maps.configured, standsFor(c.Target)); i >= 0 && b != nil && b.Kernel != nil {
 			part.Target = targetSum(bd.maps.configured[i].Target)
 		}

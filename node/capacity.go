@@ -41,7 +41,8 @@ func (n *Node) discountEvicted(b *binding, held []crdt.Slot, report *RoleReport)
 	ctx := context.Background()
 	var m feature.Lease
 	if err := n.loop.Call(ctx, func() {
-		if b == nil || b.Kernel == nil || !b.Shape.Evicts() || len(held) == 0 {
+		mayEvict := b != nil && b.Kernel != nil && b.Shape.Evicts()
+		if !mayEvict || len(held) == 0 {
 			return
 		}
 		if entries, _ := b.State.Store.Len(); entries >= b.Shape.EvictsFrom {

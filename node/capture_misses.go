@@ -27,7 +27,7 @@ func (cp *capturer) attributeMisses(_ context.Context, view *feature.Map, _ int6
 	stamps := b.State.Counters.SettleStamps
 	if m.reported {
 		total := max(m.total, cp.counts(b).Missed)
-		m.open = m.open + total - m.total
+		m.open += total - m.total
 		m.total = total
 	}
 	found := min(m.open, stamps-m.stamps)
@@ -38,5 +38,6 @@ func (cp *capturer) attributeMisses(_ context.Context, view *feature.Map, _ int6
 	if !m.reported && !m.scanning {
 		m.open = 0
 	}
-	m.reported, m.scanning = false, m.reported || b.scan.Recovering()
+	m.scanning = m.reported || b.scan.Recovering()
+	m.reported = false
 }

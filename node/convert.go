@@ -164,7 +164,8 @@ func (cv *converter) refuse(b *binding, f *formerMap, why error) {
 		entries += shares
 	}
 	if entries > 0 {
-		b.sides.Incomplete, b.sides.Refusal = true, why.Error()
+		b.sides.Incomplete = true
+		b.sides.Refusal = why.Error()
 	}
 }
 

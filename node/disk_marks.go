@@ -24,7 +24,8 @@ func timesOf(m *crdt.Mark) [6]*int64 {
 // editMarks calls edit with the plain and the packed marks of each store. It edits copies, because
 // kept shares its maps with the running agent.
 func (kept *stateMeta) editMarks(edit func(plain *[]crdt.Mark, packed *[]byte)) {
-	kept.Maps, kept.Dropped = maps.Clone(kept.Maps), maps.Clone(kept.Dropped)
+	kept.Maps = maps.Clone(kept.Maps)
+	kept.Dropped = maps.Clone(kept.Dropped)
 	for name, m := range kept.Maps {
 		edit(&m.Progress.Marks, &m.Marks)
 		kept.Maps[name] = m

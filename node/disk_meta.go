@@ -123,7 +123,8 @@ func (kept stateMeta) entriesOf(name string) (entries string, ok bool) {
 	}
 	if *was.Entries == "" {
 		for other, o := range kept.Maps {
-			if other != name && o.Entries != nil && *o.Entries == "" && o.KeyBytes == was.KeyBytes {
+			hasEmptyName := o.Entries != nil && *o.Entries == ""
+			if other != name && hasEmptyName && o.KeyBytes == was.KeyBytes {
 				return "", false
 			}
 		}

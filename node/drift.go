@@ -62,14 +62,18 @@ func (hd *hostDrift) followNames() {
 	// earlier numbering.
 	renamed := interfaces && !importing && hd.view.TakeMoved()
 	save := false
-	confirmed := !importing && len(named) > 0 && !(interfaces && hd.view.Moved())
+	checkable := !importing && len(named) > 0
+	confirmed := checkable && !(interfaces && hd.view.Moved())
 	for _, b := range hd.maps.all {
 		if named[b] == nil {
 			continue
 		}
 		tables := b.Translation().ReadTables()
 		confirmed = confirmed && b.Translation().TableError() == nil
-		moved := !importing && (tables.Moved || renamed && b.Translation().HasInterfaces())
+		moved := false
+		if !importing {
+			moved = tables.Moved || (renamed && b.Translation().HasInterfaces())
+		}
 		if moved {
 			b.scan.EndScans()
 			b.moving = true
@@ -143,9 +147,15 @@ func (hd *hostDrift) writeMoved(now int64) {
 	}
 	left := false
 	for _, b := range hd.maps.all {
-		if b.Translation().HasTimes() && (b.Stage == feature.Bound || b.Stage == feature.Importing || !hd.caughtUp(b, now) ||
-			b.Stage == feature.Live && b.State.Backlog.WriteMoved(fillStep, now) > 0) {
+		if !b.Translation().HasTimes() {
+			continue
+		}
+		importing := b.Stage == feature.Bound || b.Stage == feature.Importing
+		if importing || !hd.caughtUp(b, now) {
 			left = true
+		} else if b.Stage == feature.Live {
+			scheduled := b.State.Backlog.WriteMoved(fillStep, now)
+			left = left || scheduled > 0
 		}
 	}
 	if !left {

@@ -153,7 +153,11 @@ func (n *Node) memberAddrs() (members []edit.Member) {
 func (n *Node) editable(ctx context.Context, mapName string) (*edit.Map, error) {
 	if err := n.loop.WaitUntil(ctx, func() bool {
 		b := n.maps.byName[mapName]
-		return b == nil || (b.Stage != feature.Bound && b.Stage != feature.Importing && b.conversion == nil)
+		if b == nil {
+			return true
+		}
+		importing := b.Stage == feature.Bound || b.Stage == feature.Importing
+		return !importing && b.conversion == nil
 	}); err != nil {
 		return nil, err
 	}

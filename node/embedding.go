@@ -109,7 +109,10 @@ func (n *Node) keyringKeeper() func([][]byte) error {
 
 // clone returns a copy that shares no slice with c.
 func (c Config) clone() *Config {
-	c.Maps, c.Local, c.Join, c.Keyring = slices.Clone(c.Maps), slices.Clone(c.Local), slices.Clone(c.Join), slices.Clone(c.Keyring)
+	c.Maps = slices.Clone(c.Maps)
+	c.Local = slices.Clone(c.Local)
+	c.Join = slices.Clone(c.Join)
+	c.Keyring = slices.Clone(c.Keyring)
 	for i, key := range c.Keyring {
 		c.Keyring[i] = bytes.Clone(key)
 	}

@@ -30,7 +30,8 @@ func (f *firstReads) maintain(_ context.Context, m *feature.Map, now int64) {
 	if m.Stage == feature.Live {
 		f.reportReleased(m)
 	}
-	if read.Open() && !read.Isolated() && m.Stage == feature.Live && m.State.Conns.Preexisting.Watching() == 0 && f.host.Filled(m.Name) {
+	undecided := read.Open() && !read.Isolated() && m.Stage == feature.Live
+	if undecided && m.State.Conns.Preexisting.Watching() == 0 && f.host.Filled(m.Name) {
 		f.report(m)
 		read.StampNew(f.host.Wall(now), now)
 	}

@@ -151,7 +151,8 @@ func (p *formerMaps) resume(kept stateMeta, saved *state.Saved, outdated bool) {
 		b := p.maps.byName[name]
 		restored := b != nil && b.saved != nil
 		entries, known := kept.entriesOf(name)
-		if restored || !known || entries == "" || strings.HasSuffix(name, option.CountsSuffix) {
+		hasEntries := known && entries != ""
+		if restored || !hasEntries || strings.HasSuffix(name, option.CountsSuffix) {
 			continue
 		}
 		was.Entries = &entries
@@ -162,7 +163,8 @@ func (p *formerMaps) resume(kept stateMeta, saved *state.Saved, outdated bool) {
 		f.parked = map[string]mapMeta{name: was}
 		// Outdated totals would set the kernel's counters back.
 		counts, has := kept.Maps[name+option.CountsSuffix]
-		if has && counts.Entries != nil && !(outdated && f.Boot == p.boot()) {
+		hasCounts := has && counts.Entries != nil
+		if hasCounts && !(outdated && f.Boot == p.boot()) {
 			f.Counts = &formerStore{Entries: *counts.Entries, Progress: counts.Progress}
 			f.parked[name+option.CountsSuffix] = counts
 		}

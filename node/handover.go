@@ -46,7 +46,8 @@ type HandoverReport struct {
 // Each error says which host is active. Errors wrap ErrUnknownMember, ErrNoTakeover, ErrStopped or
 // the cause of the end of ctx, where one of these is the cause.
 func (n *Node) Handover(ctx context.Context, member string) (HandoverReport, error) {
-	h, began := n.handover, n.clock.now()
+	h := n.handover
+	began := n.clock.now()
 	report := HandoverReport{From: n.config.Node, To: member}
 	var o offer
 	var refused error
@@ -57,10 +58,11 @@ func (n *Node) Handover(ctx context.Context, member string) (HandoverReport, err
 	}
 	written, err := h.run(ctx, &o)
 	var now Role
-	if stopped := n.loop.Call(context.Background(), func() {
+	stopped := n.loop.Call(context.Background(), func() {
 		h.offered = ""
 		now = n.maps.hostRole()
-	}); stopped != nil && err != nil {
+	})
+	if stopped != nil && err != nil {
 		return HandoverReport{}, fmt.Errorf("%w during the handover to %s: start the agent, and see in 'mapgossip members' which host is active", stopped, member)
 	}
 	if err != nil {
@@ -69,7 +71,9 @@ func (n *Node) Handover(ctx context.Context, member string) (HandoverReport, err
 	h.notify(ctx, member)
 	h.notifyAll() // A third member would otherwise see two active hosts once the handover is complete.
 	n.cluster.RefreshMember(member)
-	report.Maps, report.Written, report.DurationMS = o.maps, written, phrase.Milliseconds(time.Duration(n.clock.now()-began))
+	report.Maps = o.maps
+	report.Written = written
+	report.DurationMS = phrase.Milliseconds(time.Duration(n.clock.now() - began))
 	return report, nil
 }
 
@@ -287,9 +291,11 @@ func (h *handover) transfer(ctx context.Context, of func(*reconcile.Map, reconci
 	var t *reconcile.Transfer
 	for err == nil && len(names) > 0 {
 		err = h.n.loop.Call(ctx, func() {
-			current, now := h.n.maps.byName[names[0]], h.n.clock.now()
+			current := h.n.maps.byName[names[0]]
+			now := h.n.clock.now()
 			if t == nil && current != nil {
-				b, t = current, of(current.State, h.n.lifetime.Dependents(&current.Map))
+				b = current
+				t = of(current.State, h.n.lifetime.Dependents(&current.Map))
 			}
 			if t == nil || b != current || t.Step(now, h.n.clock.wall(now)) {
 				t = nil

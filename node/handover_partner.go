@@ -79,7 +79,9 @@ func (h *handover) follow(ctx context.Context, r roles, names []string, changes 
 		if err != nil {
 			return
 		}
-		if ours := theirs.To == n.config.Node || theirs.From == n.config.Node; !ours && (theirs.Role == wire.RoleActive || theirs.To != "") {
+		withThisMember := theirs.To == n.config.Node || theirs.From == n.config.Node
+		mayHaveTraffic := theirs.Role == wire.RoleActive || theirs.To != ""
+		if mayHaveTraffic && !withThisMember {
 			active = partner
 		}
 	}
@@ -99,7 +101,8 @@ func (h *handover) third(ctx context.Context, partner string, names []string) st
 			continue
 		}
 		theirs, err := h.query(ctx, member, wire.HandoverAsk{Step: wire.HandoverPoll})
-		if err == nil && theirs.Role == wire.RoleActive || errors.Is(err, gossip.ErrEarlierRelease) {
+		confirmed := err == nil && theirs.Role == wire.RoleActive
+		if confirmed || errors.Is(err, gossip.ErrEarlierRelease) {
 			return member
 		}
 	}

@@ -38,14 +38,15 @@ func (h *health) problem(b *binding) string {
 	shape := b.HostShape()
 	entries, _ := b.State.Store.Len()
 	entries += b.Translation().Subset().Private()
+	boundOnStandby := b.State.Standby.On() && b.Kernel != nil
 	switch fault := h.fault(b); {
 	case fault != "":
 		return fault
 	case len(b.futures) > 0:
 		return b.futures.Describe(h.clock.wall(h.clock.now()), h.clock.maxSkew)
-	case b.State.Standby.On() && b.frozen && b.Kernel != nil: // on standby, no refused write shows it
+	case boundOnStandby && b.frozen: // on standby, no refused write shows it
 		return "on standby, and a takeover could write nothing: the map is frozen, or the agent may only read it; 'mapgossip agent --check' has the remedy"
-	case b.State.Standby.On() && !shape.Evicts() && entries > shape.MaxEntries && b.Kernel != nil:
+	case boundOnStandby && !shape.Evicts() && entries > shape.MaxEntries:
 		return fmt.Sprintf("on standby, and too small for a takeover: there are %d entries and room for %d; make the map larger", entries, shape.MaxEntries)
 	case blocked.Entries > 0:
 		return fmt.Sprintf("on standby, and a takeover could not write %s: %v", phrase.Agree(blocked.Entries, "entry", "entries"), blocked.Why)
@@ -100,7 +101,8 @@ func (h *health) readiness(b *binding) finding.Severity {
 // onlyFull reports whether the map is in service, and its only problem is that the kernel map is full.
 func (h *health) onlyFull(b *binding) bool {
 	_, refusal := b.State.Backlog.Pending()
-	return errors.Is(refusal, mapwatch.ErrFull) && h.onlyEntriesWait(b) && len(b.futures) == 0 && !b.State.Standby.On()
+	full := errors.Is(refusal, mapwatch.ErrFull) && h.onlyEntriesWait(b)
+	return full && len(b.futures) == 0 && !b.State.Standby.On()
 }
 
 // onlyEntriesWait reports whether the agent serves the map as configured, and writes are refused only
@@ -108,8 +110,13 @@ func (h *health) onlyFull(b *binding) bool {
 // does not have, and a local element with the same key that MapOptions.Only excludes from replication.
 func (h *health) onlyEntriesWait(b *binding) bool {
 	_, refusal := b.State.Backlog.Pending()
-	return b.Stage == feature.Live && h.fault(b) == "" &&
-		(refusal == nil || errors.Is(refusal, mapwatch.ErrFull) || schema.IsMissing(refusal) || errors.Is(refusal, hostmap.ErrPrivate))
+	served := b.Stage == feature.Live && h.fault(b) == ""
+	return served && (refusal == nil || outlastsRestart(refusal))
+}
+
+// outlastsRestart reports whether the write would be refused again after a restart.
+func outlastsRestart(refusal error) bool {
+	return errors.Is(refusal, mapwatch.ErrFull) || schema.IsMissing(refusal) || errors.Is(refusal, hostmap.ErrPrivate)
 }
 
 // unsettledLimit is how long an unsettled key may wait for the kernel's records, or for its lookup,
@@ -132,8 +139,9 @@ func (h *health) missing(b *binding) gossip.Missing {
 	} else {
 		m.Evicted = max(recent, excess)
 	}
-	if h.capture.Watermark() == 0 || b.State.Unsettled.Len() > 0 && b.State.Unsettled.PendingFor(h.clock.now()) > unsettledLimit {
-		m.Waiting += b.State.Unsettled.Len()
+	unsettled := &b.State.Unsettled
+	if h.capture.Watermark() == 0 || (unsettled.Len() > 0 && unsettled.PendingFor(h.clock.now()) > unsettledLimit) {
+		m.Waiting += unsettled.Len()
 	}
 	if b.Stage == feature.Bound || b.Stage == feature.Importing { // a new kernel map is filled once its changes are captured
 		waiting, _ := b.State.Backlog.Pending()

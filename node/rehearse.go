@@ -136,13 +136,15 @@ func (v rehearsalView) lookup(name string) *rehearsal.Map {
 	}
 	m.Writable = capacity.Writable
 	m.WritableReason = capacity.Reason
-	m.AllocatorFault, m.NeedsFields = portsProblem(&b.Map), n.sampling.missing(&b.Map)
+	m.AllocatorFault = portsProblem(&b.Map)
+	m.NeedsFields = n.sampling.missing(&b.Map)
 	_, m.Refusal = b.State.Backlog.Pending()
 	for _, l := range view.links {
 		link := rehearsal.Link{Text: l.Text, To: l.To, Parts: l.Parts, Resolved: l.Resolved()}
 		var to hostmap.Map
 		if other := n.maps.byName[l.To]; other != nil && other.Kernel != nil {
-			to, link.Misfit = other.Kernel, l.Misfit(other.Kernel)
+			to = other.Kernel
+			link.Misfit = l.Misfit(other.Kernel)
 		}
 		m.Compiled = append(m.Compiled, link)
 		view.linked = append(view.linked, to)

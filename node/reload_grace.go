@@ -48,12 +48,15 @@ func (g *reloadGrace) begin(before map[string][]uint32) {
 	census := g.cluster.Census()
 	members := g.cluster.Members()
 	for _, c := range g.maps.targets {
-		if was, begun := g.byName[c.Name]; begun && was.finishedAt == 0 || !g.inProgress(c.Name) {
+		was, begun := g.byName[c.Name]
+		running := begun && was.finishedAt == 0
+		if running || !g.inProgress(c.Name) {
 			continue
 		}
 		serves := func(m gossip.Member) bool {
-			return !m.Self && m.State == gossip.StateAlive && m.Role != string(RoleStandby) && len(m.Lacks)+len(m.Missing) == 0 &&
-				slices.Contains(census.Owners[c.Name], m.Node)
+			activePeer := !m.Self && m.State == gossip.StateAlive && m.Role != string(RoleStandby)
+			complete := len(m.Lacks)+len(m.Missing) == 0
+			return activePeer && complete && slices.Contains(census.Owners[c.Name], m.Node)
 		}
 		g.byName[c.Name] = graceMap{kernelMaps: before[c.Name], served: slices.ContainsFunc(members, serves)}
 	}
@@ -108,7 +111,11 @@ func (g *reloadGrace) covers(name string) bool {
 	case was.finishedAt != 0 && (b == nil || b.Stage != feature.Live): // A loader has replaced the map after the reload.
 		return false
 	case len(was.kernelMaps) > 0: // Programs keep their elements only in the same kernel maps.
-		return b != nil && (b.Kernel != nil && slices.Equal(b.Kernel.IDs(), was.kernelMaps) || b.next != nil && slices.Equal(b.next.IDs(), was.kernelMaps))
+		if b == nil {
+			return false
+		}
+		bound := b.Kernel != nil && slices.Equal(b.Kernel.IDs(), was.kernelMaps)
+		return bound || (b.next != nil && slices.Equal(b.next.IDs(), was.kernelMaps))
 	case !was.served:
 		return true
 	case b == nil || b.announcement != announcedLate: // Replaceable knows only announced maps.

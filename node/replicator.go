@@ -380,7 +380,11 @@ func (rp *replicator) lookUp(b *binding, key []byte, last ...reconcile.Content) 
 			b.setGone(err)
 			return nil, false
 		}
-		if slices.EqualFunc(found, last, b.State.Values.Same) || last == nil && len(found) == 1 && b.State.Expects(key, found[0]) {
+		if slices.EqualFunc(found, last, b.State.Values.Same) {
+			return found, true
+		}
+		firstRead := last == nil
+		if firstRead && len(found) == 1 && b.State.Expects(key, found[0]) {
 			return found, true
 		}
 		last = found

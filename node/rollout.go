@@ -76,8 +76,9 @@ func (h *rolloutHold) review(tb *table, foundElsewhere func(targetSum string) bo
 	var all, unfound []string
 	for _, c := range tb.configured {
 		all = append(all, c.Target)
-		if len(h.Dropped) > 0 && !slices.Contains(h.Accepted, c.Target) && !foundElsewhere(targetSum(c.Target)) &&
-			!slices.ContainsFunc(tb.all, func(b *binding) bool { return b.Kernel != nil && standsFor(b.Target)(c) }) {
+		mustBeFound := len(h.Dropped) > 0 && !slices.Contains(h.Accepted, c.Target)
+		hasTarget := func(b *binding) bool { return b.Kernel != nil && standsFor(b.Target)(c) }
+		if mustBeFound && !foundElsewhere(targetSum(c.Target)) && !slices.ContainsFunc(tb.all, hasTarget) {
 			unfound = append(unfound, c.Target)
 		}
 	}

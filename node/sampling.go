@@ -102,7 +102,8 @@ func (s *sampling) newSampler(b *feature.Map) *advisor.Sampler {
 // samples reports whether a full scan that begins now is sampled. Long values are data, and not the
 // state of a connection.
 func (s *sampling) samples(b *feature.Map) bool {
-	return s.pending(b) && !b.Scans.Early && b.Kernel != nil && b.Kernel.Shape().ValueBytes <= sample.MostJudged
+	due := s.pending(b) && !b.Scans.Early
+	return due && b.Kernel != nil && b.Kernel.Shape().ValueBytes <= sample.MostJudged
 }
 
 // needsFullScan reports whether another sample is due. The few samples are saved for when the map
@@ -110,7 +111,8 @@ func (s *sampling) samples(b *feature.Map) bool {
 func (s *sampling) needsFullScan(b *feature.Map) bool {
 	entries, _ := b.State.Store.Len()
 	_, ages := b.ScanLimit()
-	return s.samples(b) && entries >= sample.FewElements && (ages || s.monitor(b).sampled != b.State.Store.Digest())
+	possible := s.samples(b) && entries >= sample.FewElements
+	return possible && (ages || s.monitor(b).sampled != b.State.Store.Digest())
 }
 
 func (s *sampling) scanning(b *feature.Map) feature.ScanHooks {

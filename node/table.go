@@ -69,7 +69,10 @@ func (tb *table) withKernel() iter.Seq[*binding] {
 func (tb *table) stores() iter.Seq[*binding] {
 	return func(yield func(*binding) bool) {
 		for _, b := range tb.all {
-			if !yield(b) || b.counts != nil && !yield(b.counts.store) {
+			if !yield(b) {
+				return
+			}
+			if b.counts != nil && !yield(b.counts.store) {
 				return
 			}
 		}

@@ -76,7 +76,11 @@ func (a *activity) findTimer(m *feature.Map) {
 // option.Set.AreBeside. As an exception, it returns false if the maps have no group and both are
 // lists of rules (see isList).
 func (a *activity) areBeside(m, other *feature.Map) bool {
-	return a.host.Targets().AreBeside(&m.Parsed, &other.Parsed) && (m.Group != "" || !isList(m) || !isList(other))
+	if !a.host.Targets().AreBeside(&m.Parsed, &other.Parsed) {
+		return false
+	}
+	separateLists := m.Group == "" && isList(m) && isList(other)
+	return !separateLists
 }
 
 // isList reports whether the map is a list of rules about addresses or ports, such as a blocklist.
@@ -85,8 +89,12 @@ func (a *activity) areBeside(m, other *feature.Map) bool {
 // suffice, because a NAT's tables have such keys, too. The values must then also have one byte,
 // which cannot hold a NAT's translation.
 func isList(m *feature.Map) bool {
-	s, declared := m.Shape, m.DeclaredKey().Kind != ""
-	return s.Type == mapwatch.TypeLPMTrie || declared && m.ProfileKey != "" || s.ValueBytes == 1 && (declared || s.KeyBytes == 4 || s.KeyBytes == 16)
+	s := m.Shape
+	declared := m.DeclaredKey().Kind != ""
+	declaredByProfile := declared && m.ProfileKey != ""
+	mayBeAddress := declared || s.KeyBytes == 4 || s.KeyBytes == 16
+	flagsAddresses := mayBeAddress && s.ValueBytes == 1
+	return s.Type == mapwatch.TypeLPMTrie || declaredByProfile || flagsAddresses
 }
 
 // changedBeside returns, of the maps that may share connections with m, the one whose elements

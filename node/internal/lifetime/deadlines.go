@@ -94,7 +94,8 @@ func (f *deadlines) sweepBeforeRefill(scanned *feature.Map) {
 
 // startSweep begins a sweep if m needs one. A sweep serves all maps.
 func (f *deadlines) startSweep(ctx context.Context, m *feature.Map, now int64) {
-	if f.sweeping || now < f.nextSweep || m.Kernel == nil || !m.State.Conns.Deadlines.WantsSweep() {
+	maySweep := !f.sweeping && now >= f.nextSweep
+	if !maySweep || m.Kernel == nil || !m.State.Conns.Deadlines.WantsSweep() {
 		return
 	}
 	f.sweeping = true
@@ -109,7 +110,8 @@ func (f *deadlines) sweep(ctx context.Context) error {
 	var maps []*feature.Map
 	var began, busy int64
 	err := f.host.Loop.Call(ctx, func() {
-		maps, began = f.governed(), f.host.Now()
+		maps = f.governed()
+		began = f.host.Now()
 		for _, m := range maps {
 			m.State.Conns.Deadlines.BeginSweep()
 		}

@@ -73,7 +73,8 @@ func (f *impliedTimers) update(ctx context.Context, m *feature.Map, now int64) {
 	if f.host.Targets().IsKept(m.Name) { // A dependent lives as long as its parents, not by a timer.
 		idle = 0
 	}
-	if idle > 0 && !e.deletes && !e.hidden && now >= e.retryAt {
+	undecided := !e.deletes && !e.hidden
+	if idle > 0 && undecided && now >= e.retryAt {
 		f.readPrograms(ctx, m, e, now)
 	}
 	if !e.deletes || idle == fields.TimerIdle() {

@@ -118,7 +118,10 @@ func (k *linkFollower) noteResult(linked *linkedMap, l *Link, there bool, to *fe
 	case l.misses < 0:
 	case there:
 		if slices.ContainsFunc(linked.links, func(o Link) bool {
-			return o.misses >= MaxMisses && (o.Text == l.Text || to.IsPartial() && o.Parts == l.Parts)
+			if o.misses < MaxMisses {
+				return false
+			}
+			return o.Text == l.Text || (to.IsPartial() && o.Parts == l.Parts)
 		}) {
 			linked.err = nil
 		}

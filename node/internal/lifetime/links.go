@@ -250,11 +250,18 @@ func (k *linkFollower) follow(u use, wall, now int64) {
 			// The dependent may be in the kernel map already. Search looks it up now; otherwise it,
 			// and whatever it links to, would stay unknown until the next scan of its map.
 			travels := to.view.IdleTimeout > 0 && reconcile.ShowsUse(u.by)
-			if !there && to.view.Stage == feature.Live && (travels || len(to.view.Links) > 0 && to.view.ScansEvery() > m.ScansEvery()) {
+			missing := !there && to.view.Stage == feature.Live
+			if missing && (travels || delaysDependents(to.view, m)) {
 				to.view.State.Search(key, now)
 			}
 		}
 	}
+}
+
+// delaysDependents reports whether the map to has dependents of its own, and is scanned less often
+// than the map of its parents.
+func delaysDependents(to, parents *feature.Map) bool {
+	return len(to.Links) > 0 && to.ScansEvery() > parents.ScansEvery()
 }
 
 // keepDependent keeps one dependent alive, and notes it if it is a parent itself. It returns false
@@ -304,7 +311,8 @@ func (k *linkFollower) advanceWatermark(now int64) {
 	for _, linked := range k.maps {
 		linked.view.State.Conns.Uses.SetWatermark(at)
 		linked.view.State.Conns.LastLookups.ParentsKnown(scanned, now)
-		linked.view.State.Conns.Uses.SetMisled(k.isMisled(linked.view.Name) || linked.view.Expire > 0 && k.hasSilentParent(linked))
+		misled := k.isMisled(linked.view.Name) || (linked.view.Expire > 0 && k.hasSilentParent(linked))
+		linked.view.State.Conns.Uses.SetMisled(misled)
 		k.activity.updateBeside(linked.view)
 	}
 }

@@ -68,7 +68,8 @@ func (f *preexisting) Subscribe(on *feature.Hooks) {
 // connections stay out of the kernel map. It acts once after each scan.
 func (f *preexisting) resolve(m *feature.Map) {
 	state := f.maps[m]
-	if state == nil || state.resolved == m.Scans.ReadFrom || m.Stage != feature.Live || !m.State.Conns.Preexisting.Observed(m.Scans.ReadFrom) {
+	hasNewScan := state != nil && state.resolved != m.Scans.ReadFrom
+	if !hasNewScan || m.Stage != feature.Live || !m.State.Conns.Preexisting.Observed(m.Scans.ReadFrom) {
 		return
 	}
 	state.resolved = m.Scans.ReadFrom
@@ -133,7 +134,8 @@ func (f *preexisting) report(m *feature.Map, now int64) {
 		state.counted = o
 		state.latest = now
 	}
-	over := now-state.latest >= overrideQuiet && m.Stage == feature.Live && m.State.Conns.Preexisting.Watching() == 0 && f.host.Filled(m.Name)
+	paused := now-state.latest >= overrideQuiet && m.Stage == feature.Live
+	over := paused && m.State.Conns.Preexisting.Watching() == 0 && f.host.Filled(m.Name)
 	if o != (reconcile.Overrides{}) && (over || now-state.began >= overrideEvery) {
 		reported := m.State.FirstRead.TakeReported()
 		f.logPreexisting(m, o, reported)

@@ -148,7 +148,9 @@ func (c *Cache) maintain(ctx context.Context, m *feature.Map, now int64) {
 		query.due = now + int64(others.Before)*int64(queryStagger)
 		fallthrough
 	default:
-		if !query.running && now >= query.due && (entries > query.left+capacity/8 || now-query.ended > int64(queryInterval)) {
+		due := !query.running && now >= query.due
+		worthAsking := entries > query.left+capacity/8 || now-query.ended > int64(queryInterval)
+		if due && worthAsking {
 			c.dropUnheld(ctx, m)
 		}
 	}

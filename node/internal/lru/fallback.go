@@ -34,7 +34,8 @@ func (s sweeper) Subscribe(on *feature.Hooks) {
 
 func (s sweeper) sweep(ctx context.Context, m *feature.Map, _ int64) {
 	copies, is := m.Kernel.(*hostmap.Copies)
-	if !is || s.swept[m] == copies || m.Stage != feature.Live || !s.host.Filled(m.Name) {
+	unswept := is && s.swept[m] != copies
+	if !unswept || m.Stage != feature.Live || !s.host.Filled(m.Name) {
 		return
 	}
 	s.swept[m] = copies
@@ -46,14 +47,21 @@ func (s sweeper) sweep(ctx context.Context, m *feature.Map, _ int64) {
 				return bound.Call(ctx, func() {
 					var left []mapwatch.Op
 					for i := range c.Len {
-						if e, known := m.State.Store.Get(c.Key(i)); (!known || reconcile.Dropped(e)) && !evicts || known && e.Deleted && !reconcile.Dropped(e) {
+						e, known := m.State.Store.Get(c.Key(i))
+						hasEntry := known && !reconcile.Dropped(e)
+						deleted := hasEntry && e.Deleted
+						wouldStay := !hasEntry && !evicts
+						if deleted || wouldStay {
 							left = append(left, mapwatch.Op{Key: c.Key(i), Delete: true})
 						}
 					}
 					one.Apply(left)
 				})
 			})
-			if err != nil && ctx.Err() == nil && !errors.Is(err, loop.ErrStopped) && !errors.Is(err, feature.ErrReplaced) {
+			if err == nil || ctx.Err() != nil {
+				continue
+			}
+			if !errors.Is(err, loop.ErrStopped) && !errors.Is(err, feature.ErrReplaced) {
 				s.host.Log.Warn("old elements stay in a map", "map", m.Name, "into", into, "error", err)
 			}
 		}
