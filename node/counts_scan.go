@@ -70,7 +70,7 @@ func (x *countsFeature) beginScan(m *feature.Map, changes bool) feature.CountHoo
 		hooks.Recounts = c.recounts.keys
 		judges := s.how.Synced && c.sums.Provenance() != nil
 		hooks.All = c.recounts.all || judges
-		c.recounts = recounts{}
+		c.recounts = recounts{keys: make([]byte, 0, len(s.recount))}
 	}
 	return hooks
 }

@@ -130,6 +130,10 @@ func (m *Translated) HasSum(element []byte, sum []uint64) bool {
 // Exchange adds the counts of other hosts to the kernel element of each op, and reads what this host's
 // programs have counted. It sets each Err. The keys are in shared form, as the store has them.
 func (m *Translated) Exchange(ops []mapwatch.TallyOp) {
+	if !m.schema.Key.Has() {
+		m.tally.Exchange(ops)
+		return
+	}
 	own, of := make([]mapwatch.TallyOp, 0, len(ops)), make([]int, 0, len(ops))
 	for i, op := range ops {
 		key, err := m.HostKey(op.Key)

@@ -67,7 +67,9 @@ type Counts struct {
 	provenance provenance
 	guesses    Guesses
 
-	key []byte // entry reuses this buffer.
+	// A garbage collection must follow the pointers of all sums, so exchanges reuse their memory.
+	key []byte             // entry reuses this buffer.
+	ops []mapwatch.TallyOp // Due reuses this buffer.
 }
 
 // sum is the state of one element's counters.

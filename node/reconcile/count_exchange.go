@@ -113,19 +113,26 @@ func (c *Counts) HasDue() bool { return len(c.due) > 0 || len(c.retries) > 0 }
 
 // Due returns the operations for at most limit queued elements. The caller passes them to
 // mapwatch.Tally.Exchange, and each result to Exchanged. It repeats that until nothing is due, and
-// saves the store before each call. No other event may come in between.
+// saves the store before each call. No other event may come in between. The result is valid until
+// the next call.
 func (c *Counts) Due(limit int, how *Counting) (ops []mapwatch.TallyOp) {
 	if len(c.retries) > 0 {
 		ops, c.retries = c.retries, nil
 		return ops
 	}
-	ops = make([]mapwatch.TallyOp, min(limit, len(c.due)))
-	for i, element := range c.due[:len(ops)] {
+	n := min(limit, len(c.due))
+	ops = c.ops[:0]
+	for _, element := range c.due[:n] {
 		c.sums[element].due = false
-		ops[i] = c.operation([]byte(element), how)
+		ops = append(ops, c.operation([]byte(element), how))
 	}
-	c.due = c.due[len(ops):]
-	if len(c.due) == 0 {
+	c.ops = ops
+	switch {
+	case n < len(c.due):
+		c.due = c.due[n:]
+	case cap(c.due) <= limit:
+		c.due = c.due[:0]
+	default: // The queue of a bulk load is not worth keeping.
 		c.due = nil
 	}
 	return ops
