@@ -75,9 +75,9 @@ var chaosPlants = []chaosPlant{
 	},
 	{
 		name:  "a change scan overlooks a change in place",
-		file:  "../../internal/diff/batches.go",
-		old:   "m.value != p.hash(value)",
-		new:   "m.value == 0",
+		file:  "../../internal/diff/reader.go",
+		old:   "changed := hash != m.value",
+		new:   "changed := m.value == 0",
 		story: "changes-that-only-scans-find.txt",
 		rule:  "false green",
 	},
