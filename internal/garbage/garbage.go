@@ -14,6 +14,9 @@ const (
 	// garbagePerScanned times that much garbage, clamped between minGarbageBytes and garbageBytes.
 	garbagePerScanned             = 4
 	minGarbageBytes, garbageBytes = 8 << 20, 32 << 20
+	// A heap with many pointers, as counters have, gets more: one byte for each scannedPerGarbage bytes. Collections would
+	// otherwise cost more than the work that makes the garbage.
+	scannedPerGarbage = 2
 	// These constants bound GOGC. A small heap may double, as is usual in Go, and a large heap may grow by at least 5%.
 	maxGarbagePercent, minGarbagePercent = 100, 5
 )
@@ -46,7 +49,7 @@ func Limit(ctx context.Context) {
 
 // garbagePercent returns the value of GOGC for a live heap of liveBytes, of which a collection scans scannedBytes.
 func garbagePercent(liveBytes, scannedBytes uint64) int {
-	allowed := max(minGarbageBytes, min(garbageBytes, garbagePerScanned*scannedBytes))
+	allowed := max(minGarbageBytes, min(garbageBytes, garbagePerScanned*scannedBytes), scannedBytes/scannedPerGarbage)
 	return int(max(minGarbagePercent, min(maxGarbagePercent, 100*allowed/max(1, liveBytes))))
 }
 

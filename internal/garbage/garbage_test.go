@@ -66,3 +66,11 @@ func TestPointersAllowMoreGarbage(t *testing.T) {
 		}
 	}
 }
+
+func TestPointersAllowMoreGarbage(t *testing.T) {
+	const live = 400 << 20
+	few, many := garbagePercent(live, 20<<20), garbagePercent(live, 200<<20)
+	if few != 8 || many != 25 {
+		t.Errorf("GOGC is %d for few pointers and %d for many, want 8 and 25", few, many)
+	}
+}
