@@ -204,14 +204,24 @@ func (x *countsFeature) exchange(c *counts, exchanged func(element []byte)) {
 			}
 			onlyAgent := c.sums.NoneNew(op) && !how.ReceiveOnly
 			sent := c.sums.Exchanged(op, &how, wall)
-			if slot, known := b.State.Store.Find(op.Key); known && (onlyAgent || !sent) {
-				b.State.Conns.Uses.Altered(slot)
+			if onlyAgent || !sent {
+				c.noteAltered(op.Key)
 			}
 		}
 		x.execute(c.store)
 	}
 	if c.sums.Fell() {
 		x.host.Board.Report(finding.CounterFell(b.Name, x.self))
+	}
+}
+
+// noteAltered keeps the next scan from taking the agent's addition to an element for a use.
+func (c *counts) noteAltered(element []byte) {
+	if c.of.Refresh == 0 { // No use matters, and the search is slow in a large store.
+		return
+	}
+	if slot, known := c.of.State.Store.Find(element); known {
+		c.of.State.Conns.Uses.Altered(slot)
 	}
 }
 

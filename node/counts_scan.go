@@ -168,6 +168,9 @@ func (s *countScan) readZeros(all bool, gone []byte) {
 // use. Lowering the counters meanwhile would look like one.
 func (c *counts) awaitsDelete(element []byte) bool {
 	state := c.of.State
+	if _, tombstones := state.Store.Len(); tombstones == 0 { // The search is slow in a large store.
+		return false
+	}
 	slot, known := state.Store.Find(element)
 	if !known || c.of.Direction == DirectionSend || c.of.Shape.IsArray() || state.HasOwners() {
 		return false
