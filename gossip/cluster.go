@@ -117,9 +117,7 @@ type Cluster struct {
 
 // newCluster returns a member without a port, which knows only what an earlier run has left.
 func newCluster(cfg Config, replica Replica) *Cluster {
-	if cfg.Boot == nil {
-		cfg.Boot = func() int64 { return cfg.Now().UnixNano() }
-	}
+	cfg.Boot = offsetClock(cfg)
 	token := func() chan struct{} { return make(chan struct{}, 1) }
 	e, mu := &env{cfg: cfg, log: cfg.Logger, random: random.New(cfg.Random)}, new(guard)
 	e.budget = budget.New(e.random)

@@ -43,7 +43,7 @@ func writeWithoutRumors(m *agent) {
 			now, step := time.Now().UnixNano(), m.MarkStep()
 			heard, _ := m.Taking("flows")
 			for node, at := range heard {
-				heard[node] = now - (m.cfg.Boot() - at)
+				heard[node] = now - (m.cfg.Boot() - bootOffset - at)
 			}
 			_ = m.Read(m.life.ctx, "flows", func(s *crdt.Store) {
 				s.Progress().SetStep(step)

@@ -150,5 +150,10 @@ func (c *Cluster) Taking(mapName string) (alive map[string]int64, left map[strin
 			left[r.Node] = r.since
 		}
 	}
+	for node, at := range alive {
+		if at != 0 {
+			alive[node] = at - bootOffset
+		}
+	}
 	return alive, left
 }

@@ -115,7 +115,7 @@ func (c *Cluster) Clocks() (clocks []int64, unknown int) {
 		case r.rtt == 0:
 			unknown++
 		default:
-			clocks = append(clocks, r.clock)
+			clocks = append(clocks, r.clock+bootOffset)
 		}
 	}
 	if len(clocks) > 0 {
@@ -123,7 +123,7 @@ func (c *Cluster) Clocks() (clocks []int64, unknown int) {
 	}
 	for _, r := range c.members.latestGone() {
 		if r.state == StateDead && r.rtt != 0 {
-			clocks = append(clocks, r.clock)
+			clocks = append(clocks, r.clock+bootOffset)
 		}
 	}
 	return clocks, unknown
@@ -142,7 +142,7 @@ func (c *Cluster) ClockBounds() map[string]int64 {
 			bound = r.clock + int64(r.rtt/2)
 		}
 		if bound != 0 && !r.gone() {
-			bounds[r.Node] = max(bounds[r.Node], bound)
+			bounds[r.Node] = max(bounds[r.Node], bound+bootOffset)
 		}
 	}
 	return bounds

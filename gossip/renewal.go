@@ -18,6 +18,7 @@ import (
 // since the given Config.Boot time. It starts new comparisons for these members, and does not wait
 // for them.
 func (c *Cluster) Outdated(since int64) map[string][]string {
+	since += bootOffset
 	outdated, direct, distant := c.proofs.olderThan(since)
 	for _, p := range direct {
 		c.queries.renew(p)

@@ -24,7 +24,7 @@ func TestEvidenceIsRenewedOnRequest(t *testing.T) {
 				write := func(i int, limit time.Duration) (outdated map[string][]string) {
 					asker.put("flows", key(i), value(i))
 					time.Sleep(time.Millisecond)
-					since, began := asker.cfg.Boot(), time.Now()
+					since, began := asker.cfg.Boot()-bootOffset, time.Now()
 					if outdated = asker.Outdated(since); len(outdated) != size-1 {
 						t.Fatalf("among %d, only %d members have older evidence than a write", size, len(outdated))
 					}
