@@ -153,7 +153,7 @@ func newCluster(cfg Config, replica Replica) *Cluster {
 	c.spreader = rumor.New(rumor.Config{Launch: life.launch, Random: e.random, Log: e.log,
 		Route: func(m rumor.Map) *rumor.Route { return c.reports.routeOf(m.(*localMap)) }})
 	c.queries = &queries{env: e, life: life, net: net, replica: replica, maps: maps, roster: c.roster, reports: c.reports, proofs: c.proofs}
-	c.rpc = rpc.New[*peer](rpc.Config{Lossy: isLossy, Boot: cfg.Boot, Launch: life.launch, Random: e.random, Log: e.log})
+	c.rpc = rpc.New[*peer](rpc.Config{Boot: cfg.Boot, Launch: life.launch, Random: e.random, Log: e.log})
 	c.queries.register(c.rpc)
 	summaries := &summaries{env: e, mu: mu, members: members, maps: maps, readiness: c.readiness, reports: c.reports}
 	c.relay = &relay{env: e, life: life, net: net, maps: maps, roster: c.roster, reports: c.reports,

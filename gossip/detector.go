@@ -59,6 +59,22 @@ func (de *detector) suspect(name string) {
 	}
 }
 
+// answersLate reports whether lateness explains why a member has missed the timeout of a probe. A
+// second probe by TCP would then only add to the load. Distant members get no queries, so the
+// answers of this member's neighbours decide for them.
+func (de *detector) answersLate(name string) bool {
+	de.mu.Lock()
+	defer de.mu.Unlock()
+	r := de.members.byName[name]
+	if r == nil || r.peer == nil {
+		return false
+	}
+	if !de.members.direct(r) {
+		return de.net.patience.Late(swim.ProbeTimeout)
+	}
+	return r.peer.late()
+}
+
 // probeSuspect probes a suspect member until the member answers or is gone. memberlist would probe
 // it only once per round over all members, and does not report a refuted suspicion. A busy host may
 // never answer a ping within the half-second limit, so probeSuspect also queries the member's

@@ -16,6 +16,8 @@
 //	internal/rpc           carries queries and commands; connected in query.go
 //	internal/reachability  explains broken paths; connected in paths.go
 //
+// Polls and digests go by UDP. Package internal/patience decides when they need TCP, and peer_link.go sends them.
+//
 // Start reading at newCluster, which connects the parts. receive.go takes what arrives, in_sync.go says who is in sync,
 // member files are membership, map files describe each replicated map, and compat files serve only earlier releases. Package
 // wire has the messages, package transport the port, and package internal/swim all that depends on memberlist's internals.

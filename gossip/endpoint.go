@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+	"github.com/mapgossip/mapgossip/gossip/internal/patience"
 	"github.com/mapgossip/mapgossip/gossip/internal/swim"
 	"github.com/mapgossip/mapgossip/gossip/transport"
 	"github.com/mapgossip/mapgossip/gossip/wire"
@@ -23,6 +24,7 @@ type endpoint struct {
 	keys      *swim.Keyring        // keys is nil without encryption.
 	current   atomic.Pointer[run]  // The method me reads current.
 	refused   refusedSenders
+	patience  patience.Host
 	updating  chan struct{} // updating holds a token while this member's metadata in memberlist is set or read.
 
 	// dial opens a stream that is neither edited nor sealed.

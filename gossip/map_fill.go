@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
+	"slices"
 	"strings"
 	"time"
 
@@ -146,6 +147,17 @@ func (rd *readiness) elderLocked(m *localMap) *peer {
 		}
 	}
 	return nil
+}
+
+// awaitsEntries reports whether a map waits for the member's entries for as long as the member is
+// responsive: see elderLocked and waitsForLocked.
+func (rd *readiness) awaitsEntries(p *peer) bool {
+	rd.mu.Lock()
+	defer rd.mu.Unlock()
+	return slices.ContainsFunc(rd.maps.all(), func(m *localMap) bool {
+		refilling := m.refills && !m.filled
+		return m.elders[p.name] || refilling
+	})
 }
 
 // mayBeElderLocked reports whether a member has an older store than any whose entries are here, and it is unknown of which map.

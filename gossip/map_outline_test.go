@@ -66,14 +66,14 @@ func TestOutlineOfOvertakenReport(t *testing.T) {
 		within(t, 3*time.Second, "filled", filled("flows", a, b))
 		p, next := a.latestPeer("b"), flows
 		next.Since = 1
-		a.dispatcher.handleState(p, wire.State{Order: 1001, Maps: []wire.MapState{{Map: next}}})
+		a.dispatcher.handleState(p, wire.State{Order: 1001, Maps: []wire.MapState{{Map: next}}}, false)
 		for _, m := range a.Members() {
 			if !m.Self && (m.InSync || len(m.Differ) != 1) {
 				t.Errorf("before the comparison: %+v", m)
 			}
 		}
 		next.Outline, next.OutlineID = portFirst, outlineID(portFirst)
-		a.dispatcher.handleState(p, wire.State{Order: 1000, Capabilities: wire.AllCapabilities, Maps: []wire.MapState{{Map: next}}})
+		a.dispatcher.handleState(p, wire.State{Order: 1000, Capabilities: wire.AllCapabilities, Maps: []wire.MapState{{Map: next}}}, false)
 		if l := a.Layouts("flows"); len(l) != 2 || l[1].Moved != "value.port at byte 0 instead of byte 2" {
 			t.Errorf("layouts: %v", l)
 		}

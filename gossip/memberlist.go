@@ -41,6 +41,7 @@ func (c *Cluster) listConfig(r *run, at netip.Addr) *memberlist.Config {
 		ml.AdvertiseAddr = at.String()
 	}
 	ml.DelegateProtocolMin, ml.DelegateProtocolMax, ml.DelegateProtocolVersion = wire.Protocol, wire.Protocol, wire.Protocol
+	ml.DisableTcpPingsForNode = c.detector.answersLate
 	ml.Delegate, ml.Events, ml.Alive, ml.Merge, ml.Ping = d, d, d, d, d
 	return ml
 }

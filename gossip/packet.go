@@ -36,7 +36,7 @@ func (rc *receiver) readPackets() {
 			continue
 		}
 		now := time.Now()
-		switch p, f := rc.open(frame); {
+		switch p, f := rc.open(frame, true); {
 		case p == nil:
 		case f.Kind == wire.KindBatch && merges.Delay(now) == 0 && rc.replica.Idle() && p.merger.Claim():
 			rc.readerAway.Store(true)

@@ -1,10 +1,12 @@
 package gossip
 
 import (
+	"context"
 	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/memberlist"
+	"github.com/mapgossip/mapgossip/gossip/internal/patience"
 	"github.com/mapgossip/mapgossip/gossip/internal/swim"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
@@ -20,6 +22,7 @@ type peerLink struct {
 	addr string
 	node *memberlist.Node
 
+	patience  *patience.Member
 	rtt       atomic.Int64  // rtt is in nanoseconds, and 0 before the first probe.
 	announced atomic.Uint64 // announced has the wire.Capabilities that the member has announced.
 }
@@ -63,6 +66,34 @@ func (p *peerLink) SendStream(frame []byte) error {
 	p.counters.streamBytesOut.Add(uint64(len(frame)))
 	return nil
 }
+
+// SendQuery sends a query that is safe to repeat: by UDP if it fits a packet, and by TCP if it does
+// not or the member is silent (package patience). encode returns the frame for either protocol.
+// SendQuery blocks until the packet is answered, the stream is written or ctx ends. It returns when
+// the last frame left.
+func (p *peerLink) SendQuery(ctx context.Context, nonce uint64, encode func(stream bool) []byte) (sent time.Time, err error) {
+	if frame := encode(false); len(frame) <= p.PacketCapacity() {
+		sent = time.Now()
+		query := p.patience.Expect(nonce)
+		_ = p.SendPacket(frame) // A packet that the host refuses is like a lost one.
+		if !query.AwaitSilence(ctx) {
+			return sent, nil
+		}
+	}
+	err = p.SendStream(encode(true))
+	return time.Now(), err
+}
+
+// SendAnswer sends an answer by UDP if its query came that way and the frame fits, and else by TCP.
+func (p *peerLink) SendAnswer(frame []byte, byPacket bool) error {
+	if byPacket && len(frame) <= p.PacketCapacity() {
+		return p.SendPacket(frame)
+	}
+	return p.SendStream(frame)
+}
+
+// late reports whether the member answers packets, but too late for a ping.
+func (p *peerLink) late() bool { return p.patience.Late(swim.ProbeTimeout) }
 
 // writeStream bypasses memberlist if the frame gets both encryption layers; see swim.Keyring.WriteFrame.
 func (p *peerLink) writeStream(frame []byte) error {

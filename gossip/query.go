@@ -89,16 +89,6 @@ func (q *queries) register(s *rpc.Service[*peer]) {
 	}
 }
 
-// isLossy reports whether a query may travel by UDP (rpc.Config.Lossy). Only the periodic polls
-// may, unless they request TCP.
-func isLossy(kind wire.AskKind, body []byte) bool {
-	if kind != wire.AskHoldings && kind != wire.AskRoster && kind != wire.AskSummaries {
-		return false
-	}
-	stream, err := wire.DecodeHoldingsAsk(body)
-	return err == nil && !stream
-}
-
 // Answer is one member's answer to a query that was sent to all living members.
 type Answer[T any] struct {
 	Node  string

@@ -23,14 +23,12 @@ type pollState struct {
 
 	renewing atomic.Bool // A comparison to renew the evidence of being in sync is running; see queries.renew.
 
-	relaying   atomic.Bool // The relay is polling the member. That goroutine owns the following fields.
-	cursor     overlay.Cursor
-	pullFailed bool // The member may get no packets, so the next query for summaries goes by TCP.
+	relaying atomic.Bool // The relay is polling the member. That goroutine owns cursor.
+	cursor   overlay.Cursor
 }
 
 // askHoldings queries a member for its digests and missing entries, compares the digests with the
-// local ones, and records the result. A member that has been silent may not receive UDP, so its
-// query and answer use TCP.
+// local ones, and records the result.
 func (q *queries) askHoldings(p *peer) error {
 	asked := q.cfg.Boot()
 	theirs, err := q.askRoster(p)
@@ -91,9 +89,11 @@ func (q *queries) digests(ctx context.Context) (all []wire.Holding, err error) {
 // release without wire.AskRoster returns only the state of its maps, and the first release fails
 // with rpc.ErrUnknownKind.
 func (q *queries) askRoster(p *peer) (wire.Roster, error) {
-	stream := q.proofs.isOverdue(p)
 	if !p.poll.legacy.Load() {
-		body, err := p.rpc.Call(p.ctx, wire.AskRoster, wire.RosterAsk{Stream: stream, Awaited: q.roster.awaitedSum()}.Encode(p.Capabilities()))
+		awaited := q.roster.awaitedSum()
+		body, err := p.rpc.Poll(p.ctx, wire.AskRoster, func(stream bool) []byte {
+			return wire.RosterAsk{Stream: stream, Awaited: awaited}.Encode(p.Capabilities())
+		})
 		if err == nil {
 			return wire.DecodeRoster(body)
 		}
@@ -102,7 +102,7 @@ func (q *queries) askRoster(p *peer) (wire.Roster, error) {
 		}
 		p.poll.legacy.Store(true)
 	}
-	body, err := p.rpc.Call(p.ctx, wire.AskHoldings, wire.EncodeHoldingsAsk(stream))
+	body, err := p.rpc.Poll(p.ctx, wire.AskHoldings, wire.EncodeHoldingsAsk)
 	if err != nil {
 		return wire.Roster{}, err
 	}
@@ -138,7 +138,7 @@ func (q *queries) askPast(p *peer) {
 	if q.roster.hasPast() || !p.Capabilities().Has(wire.CapPast) || p.poll.queriedPast.Swap(true) {
 		return
 	}
-	body, err := p.rpc.Call(p.ctx, wire.AskPast, nil)
+	body, err := p.rpc.Poll(p.ctx, wire.AskPast, func(bool) []byte { return nil })
 	if err != nil {
 		p.poll.queriedPast.Store(false)
 		return

@@ -48,14 +48,14 @@ type receiver struct {
 
 // deliver takes one frame from the network. It owns frame and never blocks.
 func (rc *receiver) deliver(frame []byte) {
-	if p, f := rc.open(frame); p != nil {
+	if p, f := rc.open(frame, false); p != nil {
 		rc.dispatcher.discard(p.Node, f.Kind, rc.dispatcher.accept(p, f))
 	}
 }
 
 // open returns a frame and the member that sent it. Here a received entry begins its way. If the frame
 // is of no member, open handles it and returns nil. It owns frame and never blocks.
-func (rc *receiver) open(frame []byte) (*peer, wire.Frame) {
+func (rc *receiver) open(frame []byte, byPacket bool) (*peer, wire.Frame) {
 	if !rc.life.running.Load() {
 		return nil, wire.Frame{}
 	}
@@ -66,6 +66,7 @@ func (rc *receiver) open(frame []byte) (*peer, wire.Frame) {
 		rc.dispatcher.discard("", f.Kind, err)
 		return nil, f
 	}
+	f.Packet = byPacket
 	rc.mu.Lock()
 	if f.Sender == rc.members.self {
 		rc.mu.Unlock()
@@ -94,6 +95,9 @@ func (rc *receiver) open(frame []byte) (*peer, wire.Frame) {
 		r.clear(rc.cfg.Now())
 	}
 	rc.mu.Unlock()
+	if f.Answers != 0 { // The frame may wait in its inbox for longer than the patience.
+		p.patience.Answered(f.Answers, byPacket)
+	}
 	if p.rumors.Resume() {
 		p.sync.Request()
 	}
@@ -157,7 +161,7 @@ type dispatcher struct {
 // newPeer creates each part's state for a member that has arrived.
 func (di *dispatcher) newPeer(m wire.Meta, node memberlist.Node, slack *antientropy.Slack) *peer {
 	p := &peer{
-		peerLink: peerLink{env: di.env, net: di.net, Meta: m, name: m.Name(), addr: node.Address(), node: &node},
+		peerLink: peerLink{env: di.env, net: di.net, Meta: m, name: m.Name(), addr: node.Address(), node: &node, patience: di.net.patience.NewMember()},
 		batches:  newInbox(di.maps.inboxLimit(), &di.inboxBytes),
 		control:  newInbox(di.maps.inboxLimit(), &di.inboxBytes),
 	}
@@ -274,24 +278,24 @@ func (di *dispatcher) handle(p *peer, f wire.Frame, done *acks) {
 			done.packet = append(done.packet, m.Seq)
 		}
 	case wire.State:
-		di.handleState(p, m)
+		di.handleState(p, m, f.Packet)
 	case wire.SyncMessage:
 		p.sync.HandleSession(m)
 	case wire.Ways:
 		di.paths.HandleReport(p.name, m)
 	case wire.Ask:
-		p.rpc.HandleQuery(m)
+		p.rpc.HandleQuery(m, f.Packet)
 	case wire.Answer:
 		p.rpc.HandleAnswer(m)
 	}
 }
 
 // handleState records a member's report of its maps, and passes the digests on to anti-entropy.
-func (di *dispatcher) handleState(p *peer, s wire.State) {
+func (di *dispatcher) handleState(p *peer, s wire.State, byPacket bool) {
 	s = di.reports.receive(p, s)
 	// The push/pull of a distant member starts no exchange, or a seed would have to fill every member that joins.
 	if pushPull := s.Nonce == 0 && !s.Reply; !pushPull || di.roster.isDirect(p) {
-		p.sync.HandleState(s)
+		p.sync.HandleState(s, byPacket)
 	}
 }
 

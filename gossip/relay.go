@@ -128,14 +128,16 @@ func (re *relay) pollSome(neighbours []*peer, ticks int) {
 // pull fetches the summaries that are new at a neighbour.
 func (re *relay) pull(p *peer) {
 	err := re.summaries.table.Pull(&p.poll.cursor, re.cfg.Boot(), func(ask wire.SummariesAsk) (wire.Summaries, error) {
-		ask.Stream = p.poll.pullFailed
-		body, err := p.rpc.Call(p.ctx, wire.AskSummaries, ask.Encode())
+		body, err := p.rpc.Poll(p.ctx, wire.AskSummaries, func(stream bool) []byte {
+			ask.Stream = stream
+			return ask.Encode()
+		})
 		if err != nil {
 			return wire.Summaries{}, err
 		}
 		return wire.DecodeSummaries(body)
 	})
-	if p.poll.pullFailed = err != nil; err != nil {
+	if err != nil {
 		re.log.Debug("member does not relay summaries", "member", p.Node, "error", err)
 	}
 }

@@ -357,6 +357,7 @@ func (ro *roster) pathSnapshot() []reachability.Member {
 	for _, r := range ro.members.byName {
 		m := reachability.Member{Name: r.name, Node: r.Node, Addr: r.addr, Alive: r.peer != nil, Distant: !ro.members.direct(r), LastFrame: r.heard}
 		m.Expected = m.Alive && r.addr != own || r.state == StateDead && missed[r.Node] == r && !taken[r.addr]
+		m.Late = m.Alive && !m.Distant && r.peer.late()
 		m.Stopped = latest[r.Node] == r && r.state == StateLeft && !r.removed
 		if m.Alive && r.capabilities().Has(wire.CapGuests) {
 			m.Link = r.peer

@@ -66,6 +66,7 @@ func TestKeysLast(t *testing.T) {
 				time.Sleep(20 * time.Millisecond)
 			}
 		}
+		a.fill("flows", 1000, 1) // Only a session brings these entries, and it uses streams.
 		within(t, time.Minute, "equal", same("flows", a, b))
 		if sent, bare := out.packets.Load()-packets, out.barePackets.Load()-bare; sent < 20 || bare > 0 {
 			t.Errorf("%d of %d packets wear the key out", bare, sent)

@@ -94,17 +94,24 @@ func syncPeers(peers []*peer) []*antientropy.Peer {
 // member describes a peer to package antientropy. Every antientropy.Map that comes back is a *localMap.
 func (h *syncHost) member(p *peer, slack *antientropy.Slack) antientropy.Member {
 	return antientropy.Member{Name: p.name, Node: p.Node, Addr: p.addr, Slack: slack,
-		Link: syncLink{p, h.paths}, Digests: peerDigests{h.digester, p}, Maps: syncMaps{h, p}, Evidence: syncEvidence{h, p}}
+		Link: syncLink{p, h.paths, h.readiness}, Digests: peerDigests{h.digester, p}, Maps: syncMaps{h, p}, Evidence: syncEvidence{h, p}}
 }
 
 // syncLink is the antientropy.Link to one member.
 type syncLink struct {
 	*peer
-	paths *reachability.Checker
+	paths     *reachability.Checker
+	readiness *readiness
 }
 
 func (l syncLink) NewTransfer(ctx context.Context, id wire.Session, m antientropy.Map, progress func()) antientropy.Transfer {
 	return l.rumors.NewTransfer(ctx, id, m.(*localMap), progress)
+}
+
+// NeedsStreamTest keeps replies by UDP from hiding that TCP is blocked. A map would otherwise wait
+// indefinitely for the member's entries, and the metrics would show no failed exchanges.
+func (l syncLink) NeedsStreamTest() bool {
+	return l.readiness.awaitsEntries(l.peer) || l.paths.StreamsFail(l.name)
 }
 
 func (l syncLink) Backlogged() bool { return l.control.len() > 0 }

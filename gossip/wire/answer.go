@@ -188,8 +188,8 @@ func DecodeView(body []byte) (View, error) {
 	})
 }
 
-// EncodeHoldingsAsk returns the body of an AskHoldings. stream: answer by stream, because
-// packets may not arrive.
+// EncodeHoldingsAsk returns the body of an AskHoldings. stream has an earlier release answer by TCP.
+// This release answers by the protocol of the query.
 func EncodeHoldingsAsk(stream bool) []byte {
 	w := newBody(1, 16)
 	w.flag(stream)

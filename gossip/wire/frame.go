@@ -133,7 +133,10 @@ type Frame struct {
 	Kind   Kind
 	Sender string // memberlist's name for it; nothing proves it
 	Bytes  int    // of the whole
-	body   []byte
+	// Answers is the nonce of the query that an Answer or a State answers, and otherwise 0.
+	Answers uint64
+	Packet  bool // it arrived by UDP; the receiver sets this field
+	body    []byte
 }
 
 // Open checks the header and the checksum of a frame. The error is ErrUnknownKind or wraps
@@ -157,6 +160,12 @@ func (d *Decoder) Open(b []byte) (Frame, error) {
 	}
 	r := &d.reader
 	f.Sender = string(r.begin(f))
+	if f.Kind == KindAnswer || f.Kind == KindState {
+		f.Answers = r.uint()
+	}
+	if f.Kind == KindState && r.flag() { // State.Reply makes the frame a query.
+		f.Answers = 0
+	}
 	return f, r.err
 }
 

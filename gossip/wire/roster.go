@@ -33,7 +33,7 @@ type Comparison struct {
 
 // RosterAsk is the body of an AskRoster.
 type RosterAsk struct {
-	Stream bool // The query and its answer must travel by TCP. DecodeHoldingsAsk reads this field, too.
+	Stream bool // Stream is as in EncodeHoldingsAsk, and must stay the first field.
 	// Awaited is a checksum of the dead members that the sender awaits. A member that awaits the same ones does not name them.
 	Awaited uint64
 }

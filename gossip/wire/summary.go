@@ -92,7 +92,7 @@ type SummaryID struct{ Member, Version uint64 }
 
 // SummariesAsk is the body of an AskSummaries.
 type SummariesAsk struct {
-	Stream bool        // The query and its answer must travel by TCP. DecodeHoldingsAsk reads this field, too.
+	Stream bool        // Stream is as in EncodeHoldingsAsk, and must stay the first field.
 	After  uint64      // After is Summaries.Next of the previous answer, or 0.
 	Have   []SummaryID // Have lists summaries that the answer can omit.
 }

@@ -206,16 +206,21 @@ func (p *Peer) CompareDigests(ctx context.Context) (differ []string, joined bool
 	ours, compare := p.member.Digests.Query(ctx)
 	ours.Nonce, ours.Reply = nonce, true
 	p.unanswered.CompareAndSwap(0, cfg.Boot())
-	if err := p.member.Link.SendStream(p.member.Digests.Encode(ours)); err != nil {
+	byStream := p.member.Link.NeedsStreamTest()
+	sent, err := p.sendQuery(ctx, ours, byStream)
+	if err != nil {
 		return nil, false, err
 	}
-	sent, timeout, wasLate := time.Now(), p.replyTimeout(), slack.Get() > slowSlack
+	timeout, wasLate := p.replyTimeout(), slack.Get() > slowSlack
 	select {
 	case theirs := <-reply:
 		took := time.Since(sent)
 		slack.observe(took)
 		slack.slow.Store(wasLate && took > slowSlack)
 		differ, err := compare(theirs)
+		if !byStream && p.member.Link.NeedsStreamTest() { // The comparison has brought the need for a test.
+			p.Probe()
+		}
 		return differ, theirs.Ready, err
 	case <-time.After(timeout):
 		slack.slow.Store(wasLate)
@@ -223,6 +228,16 @@ func (p *Peer) CompareDigests(ctx context.Context) (differ []string, joined bool
 	case <-ctx.Done():
 		return nil, false, ctx.Err()
 	}
+}
+
+// sendQuery sends this member's digests, and returns when they left.
+func (p *Peer) sendQuery(ctx context.Context, ours wire.State, byStream bool) (sent time.Time, err error) {
+	frame := p.member.Digests.Encode(ours)
+	if !byStream {
+		return p.member.Link.SendQuery(ctx, ours.Nonce, func(bool) []byte { return frame })
+	}
+	err = p.member.Link.SendStream(frame)
+	return time.Now(), err
 }
 
 func (p *Peer) replyTimeout() time.Duration {
@@ -238,11 +253,12 @@ func (p *Peer) Unresponsive() bool {
 // HandleState handles the member's digests. They are a reply to CompareDigests, a query that wants
 // our reply, or an unsolicited part of memberlist's push/pull. HandleState may wait for the event
 // loop and the network.
-func (p *Peer) HandleState(theirs wire.State) {
+func (p *Peer) HandleState(theirs wire.State, byPacket bool) {
 	cfg, isQuery := &p.scheduler.cfg, theirs.Reply
 	if !isQuery && theirs.Nonce != 0 {
 		p.unanswered.Store(0)
-		if !p.replies.Deliver(theirs.Nonce, theirs) {
+		duplicate := p.lastReply.Swap(theirs.Nonce) == theirs.Nonce
+		if !duplicate && !p.replies.Deliver(theirs.Nonce, theirs) {
 			p.member.Slack.Raise()
 		}
 		return
@@ -258,7 +274,7 @@ func (p *Peer) HandleState(theirs wire.State) {
 	if isQuery {
 		ours := reply()
 		ours.Nonce = theirs.Nonce
-		_ = p.member.Link.SendStream(p.member.Digests.Encode(ours)) // The member repeats an unanswered query.
+		_ = p.member.Link.SendAnswer(p.member.Digests.Encode(ours), byPacket) // The member repeats an unanswered query.
 		if errors.Is(err, ErrLayoutPending) {
 			p.Probe() // The member's reply will describe the layout.
 		}

@@ -50,6 +50,14 @@ type Link interface {
 	LocalName() string
 	RTT() time.Duration
 	SendStream(frame []byte) error
+	// SendQuery sends a query that is safe to repeat, by UDP or TCP or both. It may block until the
+	// answer arrives, and returns when its last frame left.
+	SendQuery(ctx context.Context, nonce uint64, encode func(stream bool) []byte) (sent time.Time, err error)
+	// SendAnswer sends the answer to a query. byPacket says that the query came by UDP.
+	SendAnswer(frame []byte, byPacket bool) error
+	// NeedsStreamTest reports whether a comparison of digests must fail if TCP does not pass, as a
+	// session would. Such digests do not go by UDP.
+	NeedsStreamTest() bool
 	// NewTransfer opens the channel for the entries of a session. It calls progress for each
 	// acknowledged frame.
 	NewTransfer(ctx context.Context, id wire.Session, m Map, progress func()) Transfer

@@ -165,6 +165,7 @@ type Peer struct {
 	exchanging   chan struct{} // exchanging holds a token while an exchange runs.
 	lastExchange atomic.Int64  // lastExchange is the start of the latest exchange, in Unix nanoseconds.
 	unanswered   atomic.Int64  // unanswered is the Config.Boot time of the first query since the member's last reply, or 0.
+	lastReply    atomic.Uint64 // lastReply is the nonce of the latest reply, because a repeated query can get two.
 	missed       atomic.Bool   // Rumors were lost, and no exchange has repaired that yet.
 
 	mu       sync.Mutex

@@ -55,6 +55,7 @@ type Member struct {
 	Alive      bool
 	Expected   bool  // The member should be reachable: it is alive, or dead and expected back.
 	Distant    bool  // The member is not a neighbour, so rounds check it only while its path is suspect.
+	Late       bool  // The member answers packets, but too late for a ping. Rounds check it only while its path is suspect.
 	Stopped    bool  // The member shut down cleanly, and may restart.
 	LastFrame  int64 // LastFrame is the Config.Boot time of the member's latest message.
 	Link       Link  // Link is nil unless the member is alive and understands reports.
@@ -168,6 +169,18 @@ func (c *Checker) Check(name string) {
 	}
 }
 
+// StreamsFail reports whether the last check at either end of the path to a member found TCP broken.
+func (c *Checker) StreamsFail(name string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	p := c.paths[name]
+	if p == nil {
+		return false
+	}
+	theirs := p.reportAbout(c.cfg.Node)
+	return p.streams.active() || (theirs != nil && !theirs.Streams)
+}
+
 // HandleReport stores a member's list of its broken paths.
 func (c *Checker) HandleReport(name string, report wire.Ways) {
 	c.mu.Lock()
@@ -217,7 +230,7 @@ func (c *Checker) dueLocked(members []Member) (due []Member) {
 	}
 	members = slices.DeleteFunc(slices.Clone(members), func(m Member) bool {
 		p := c.paths[m.Name]
-		return m.Distant && (p == nil || !p.suspect(c.cfg.Node))
+		return (m.Distant || m.Late) && (p == nil || !p.suspect(c.cfg.Node))
 	})
 	slices.SortFunc(members, func(a, b Member) int { return c.pathLocked(a.Name).began.Compare(c.pathLocked(b.Name).began) })
 	for _, m := range members {
@@ -300,6 +313,9 @@ func (c *Checker) announceRecovery(name string) {
 }
 
 func (c *Checker) answersPings(m Member) bool {
+	if m.Late {
+		return true
+	}
 	for try := range pingTries {
 		if try > 0 && !c.admit() {
 			return false

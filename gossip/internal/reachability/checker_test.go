@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/transport"
+	"github.com/mapgossip/mapgossip/gossip/wire"
 	_ "github.com/mapgossip/mapgossip/test/raceproc"
 )
 
@@ -77,6 +78,10 @@ func TestOutageAndRecovery(t *testing.T) {
 		expect("before a check")
 		c.CheckRound()
 		expect("after a check", NoReply)
+		c.HandleReport("d-1", wire.Ways{{Node: "a", Packets: true}})
+		if own, healthy, reported := c.StreamsFail("b-1"), c.StreamsFail("c-1"), c.StreamsFail("d-1"); !own || healthy || !reported {
+			t.Errorf("TCP fails to b: %v, to c: %v, from d: %v", own, healthy, reported)
+		}
 		c.HandleReport("c-1", nil)
 		expect("while c reaches b", CutOff)
 		time.Sleep(c.reportLifetime(1))
@@ -84,5 +89,34 @@ func TestOutageAndRecovery(t *testing.T) {
 		network.cut.Store("")
 		c.CheckRound()
 		expect("after the repair")
+	})
+}
+
+// lateNetwork passes TCP, loses every ping to its timeout, and counts the checks of TCP.
+type lateNetwork struct {
+	cutNetwork
+	streams atomic.Int32
+}
+
+func (*lateNetwork) Ping(_, _ string) error { return ErrPingLost }
+func (n *lateNetwork) CheckStream(string)   { n.streams.Add(1) }
+
+// A late member's answers prove that UDP passes. Rounds skip the member, and a failed exchange tests only TCP.
+func TestLateMemberIsNoFault(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		late := Member{Name: "b-1", Node: "b", Addr: "10.0.0.2:1", Expected: true, Alive: true, Late: true}
+		network := new(lateNetwork)
+		c := New(t.Context(), Config{Node: "a", Network: network, Round: 10 * time.Second, Members: func() []Member { return []Member{late} },
+			Boot: func() int64 { return time.Now().UnixNano() }, Launch: func(fn func()) bool { go fn(); return true }})
+		c.CheckRound()
+		synctest.Wait()
+		if n := network.streams.Load(); n != 0 {
+			t.Errorf("a round checks TCP %d times", n)
+		}
+		c.Check(late.Name)
+		synctest.Wait()
+		if n, faults := network.streams.Load(), c.Faults(); n != 1 || len(faults) > 0 {
+			t.Errorf("%d checks of TCP, faults %+v", n, faults)
+		}
 	})
 }

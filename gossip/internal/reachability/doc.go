@@ -6,7 +6,8 @@
 // its own broken paths. Reports show in which direction traffic is lost, and whether a third member
 // reaches a host that this member cannot reach.
 //
-// The package only explains faults to the operator. No diagnosis changes membership or replication.
+// The package explains faults to the operator, and no diagnosis changes membership. While TCP is
+// broken on a path, anti-entropy sends its digests by TCP, so that the fault shows in its failures.
 //
 // Start at checker.go, which collects the evidence from snapshots of the membership. diagnosis.go
 // turns the evidence about one path into a [Diagnosis], without clock, socket or goroutine.

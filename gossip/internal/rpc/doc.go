@@ -3,7 +3,8 @@
 // A query has a kind and an opaque body. A [Service] runs the handler that is registered for the
 // kind, and answers "unknown" if there is none; so members of different releases can query each
 // other. A [Peer] holds the state for one other member. Every call ends within wire.AskTimeout, and
-// at most four queries from one member to another run at once.
+// at most four queries from one member to another run at once. A call goes by TCP, and a poll may go
+// by UDP. An answer takes the protocol of its query, unless it is too large for a packet.
 //
 // # Commands
 //

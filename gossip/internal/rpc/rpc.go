@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
@@ -27,9 +28,12 @@ var (
 type Link interface {
 	LocalName() string
 	Capabilities() wire.Capabilities
-	PacketCapacity() int
-	SendPacket(frame []byte) error
 	SendStream(frame []byte) error
+	// SendQuery sends a query that is safe to repeat, by UDP or TCP or both. It may block until the
+	// answer arrives.
+	SendQuery(ctx context.Context, nonce uint64, encode func(stream bool) []byte) (sent time.Time, err error)
+	// SendAnswer sends the answer to a query. byPacket says that the query came by UDP.
+	SendAnswer(frame []byte, byPacket bool) error
 }
 
 // Handler returns the body of the answer to a query. It runs on its own goroutine, and must return
@@ -38,9 +42,6 @@ type Handler[L Link] func(ctx context.Context, from L, body []byte) ([]byte, err
 
 // Config connects a Service to its member.
 type Config struct {
-	// Lossy reports whether a query is repeated anyway, so that the query and its answer may travel
-	// by UDP.
-	Lossy func(kind wire.AskKind, body []byte) bool
 	// Boot is a monotonic clock, in nanoseconds.
 	Boot func() int64
 	// Launch starts a goroutine, unless the member is closed.
@@ -98,9 +99,27 @@ func (s *Service[L]) NewPeer(ctx context.Context, node string, link L) *Peer[L] 
 	return &Peer[L]{service: s, ctx: ctx, node: node, link: link, outbound: make(chan struct{}, maxConcurrent)}
 }
 
-// Call sends a query, and returns the body of the answer. Errors include wire.ErrNoAnswer,
+// Call sends a query by TCP, and returns the body of the answer. Errors include wire.ErrNoAnswer,
 // ErrUnknownKind and the cause of ctx's end.
 func (p *Peer[L]) Call(ctx context.Context, kind wire.AskKind, body []byte) ([]byte, error) {
+	return p.call(ctx, kind, func(_ context.Context, nonce uint64) error {
+		return p.link.SendStream(wire.Ask{Nonce: nonce, Kind: kind, Body: body}.Encode(p.link.LocalName()))
+	})
+}
+
+// Poll is Call for a query that changes nothing, so that it may go by UDP, and arrive twice. body
+// returns the body for either protocol, because earlier releases read from it how to answer.
+func (p *Peer[L]) Poll(ctx context.Context, kind wire.AskKind, body func(stream bool) []byte) ([]byte, error) {
+	return p.call(ctx, kind, func(ctx context.Context, nonce uint64) error {
+		_, err := p.link.SendQuery(ctx, nonce, func(stream bool) []byte {
+			return wire.Ask{Nonce: nonce, Kind: kind, Body: body(stream)}.Encode(p.link.LocalName())
+		})
+		return err
+	})
+}
+
+// call runs send in the background, and waits for the answer.
+func (p *Peer[L]) call(ctx context.Context, kind wire.AskKind, send func(ctx context.Context, nonce uint64) error) ([]byte, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, wire.AskTimeout, wire.ErrNoAnswer)
 	defer cancel()
 	nonce, err := p.nonceFor(ctx, kind)
@@ -122,8 +141,7 @@ func (p *Peer[L]) Call(ctx context.Context, kind wire.AskKind, body []byte) ([]b
 	// not pile up.
 	p.service.cfg.Launch(func() {
 		defer func() { <-p.outbound }()
-		query := wire.Ask{Nonce: nonce, Kind: kind, Body: body}
-		sent <- p.send(query, query.Encode(p.link.LocalName()))
+		sent <- send(ctx, nonce)
 		<-returned
 	})
 	for {
@@ -160,17 +178,17 @@ func (p *Peer[L]) HandleAnswer(a wire.Answer) { p.pending.Deliver(a.Nonce, a) }
 
 // HandleQuery answers a query in the background, so that the member's other messages do not wait
 // for the handler. An answer that cannot be sent is dropped, and the caller times out.
-func (p *Peer[L]) HandleQuery(query wire.Ask) {
+func (p *Peer[L]) HandleQuery(query wire.Ask, byPacket bool) {
 	if p.inbound.Add(1) > maxConcurrent {
 		p.inbound.Add(-1)
-		_ = p.link.SendStream(wire.Answer{Nonce: query.Nonce, Status: wire.AnswerBusy}.Encode(p.link.LocalName()))
+		_ = p.link.SendAnswer(wire.Answer{Nonce: query.Nonce, Status: wire.AnswerBusy}.Encode(p.link.LocalName()), byPacket)
 		return
 	}
 	p.service.cfg.Launch(func() {
 		defer p.inbound.Add(-1)
 		answer := p.answer(query)
 		answer.Nonce = query.Nonce
-		_ = p.send(query, answer.Encode(p.link.LocalName()))
+		_ = p.link.SendAnswer(answer.Encode(p.link.LocalName()), byPacket)
 	})
 }
 
@@ -192,13 +210,4 @@ func (p *Peer[L]) answer(query wire.Ask) wire.Answer {
 		return wire.Answer{Status: wire.AnswerFailed, Reason: err.Error()}
 	}
 	return wire.Answer{Body: body}
-}
-
-// send sends the frame of a query or of its answer: by UDP if the query is lossy and the frame
-// fits, else by TCP.
-func (p *Peer[L]) send(query wire.Ask, frame []byte) error {
-	if p.service.cfg.Lossy(query.Kind, query.Body) && len(frame) <= p.link.PacketCapacity() {
-		return p.link.SendPacket(frame)
-	}
-	return p.link.SendStream(frame)
 }

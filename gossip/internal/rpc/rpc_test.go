@@ -25,8 +25,12 @@ type pipe struct {
 
 func (*pipe) LocalName() string               { return "a-0123456789abcdef" }
 func (*pipe) Capabilities() wire.Capabilities { return wire.AllCapabilities }
-func (*pipe) PacketCapacity() int             { return 1300 }
-func (p *pipe) SendPacket(frame []byte) error { return p.SendStream(frame) }
+
+func (p *pipe) SendAnswer(frame []byte, _ bool) error { return p.SendStream(frame) }
+
+func (p *pipe) SendQuery(_ context.Context, _ uint64, encode func(stream bool) []byte) (time.Time, error) {
+	return time.Now(), p.SendStream(encode(true))
+}
 
 func (p *pipe) SendStream(frame []byte) error {
 	f, err := wire.Open(frame)
@@ -37,7 +41,7 @@ func (p *pipe) SendStream(frame []byte) error {
 	time.AfterFunc(time.Millisecond, func() {
 		switch m := message.(type) {
 		case wire.Ask:
-			p.to.HandleQuery(m)
+			p.to.HandleQuery(m, false)
 		case wire.Answer:
 			p.to.HandleAnswer(m)
 		}
@@ -47,7 +51,7 @@ func (p *pipe) SendStream(frame []byte) error {
 
 // newService returns a Service that answers AskKeys at once, and AskView when release is closed.
 func newService(release <-chan struct{}) *Service[*pipe] {
-	s := New[*pipe](Config{Lossy: func(wire.AskKind, []byte) bool { return false }, Boot: func() int64 { return time.Now().UnixNano() },
+	s := New[*pipe](Config{Boot: func() int64 { return time.Now().UnixNano() },
 		Launch: func(fn func()) bool { go fn(); return true }, Random: random.New(rand.NewPCG(seed.Base(), 1)), Log: slog.New(slog.DiscardHandler)})
 	s.Register(wire.AskKeys, func(context.Context, *pipe, []byte) ([]byte, error) { return nil, nil })
 	s.Register(wire.AskView, func(context.Context, *pipe, []byte) ([]byte, error) { <-release; return nil, nil })
@@ -68,11 +72,11 @@ func TestQueriesAreBounded(t *testing.T) {
 		server := newService(release)
 		client, served := connect(t, server)
 		for i := range uint64(maxConcurrent) {
-			served.HandleQuery(wire.Ask{Nonce: 1000 + i, Kind: wire.AskView})
+			served.HandleQuery(wire.Ask{Nonce: 1000 + i, Kind: wire.AskView}, false)
 		}
 		begin, refused := time.Now(), client.pending.Expect(1)
 		for range 100 {
-			served.HandleQuery(wire.Ask{Nonce: 1, Kind: wire.AskView})
+			served.HandleQuery(wire.Ask{Nonce: 1, Kind: wire.AskView}, false)
 		}
 		if got := <-refused; got.Status != wire.AnswerBusy || answerError(got) == nil || time.Since(begin) > time.Second {
 			t.Errorf("%+v after %v", got, time.Since(begin))

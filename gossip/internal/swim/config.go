@@ -15,6 +15,8 @@ const (
 	// ProbeInterval is the time between two failure-detection probes, and the least time that a
 	// probe waits for its answer.
 	ProbeInterval = time.Second
+	// ProbeTimeout is how long a ping waits for its answer. A probe then also tries other members and TCP.
+	ProbeTimeout = 500 * time.Millisecond
 	// StreamTimeout limits how long a member waits to open a stream, or to read one.
 	StreamTimeout = 10 * time.Second
 
@@ -30,7 +32,8 @@ func Config(cluster string, keys *Keyring) *memberlist.Config {
 	ml.Label, ml.ProtocolVersion = cluster, Protocol
 	ml.TCPTimeout = StreamTimeout
 	ml.EnableCompression = false // Compression costs more than it saves on small binary entries.
-	ml.ProbeInterval, ml.RetransmitMult = ProbeInterval, retransmitMult
+	ml.ProbeInterval, ml.ProbeTimeout = ProbeInterval, ProbeTimeout
+	ml.RetransmitMult = retransmitMult
 	// Pings also carry membership updates, and package gossip sends extra pings while updates are
 	// pending. So the gossip timer can be slow, and an idle host seldom wakes up.
 	ml.GossipInterval = 5 * ProbeInterval
