@@ -60,17 +60,9 @@ func TestLimit(t *testing.T) {
 }
 
 func TestPointersAllowMoreGarbage(t *testing.T) {
-	for scannedMiB, want := range map[uint64]int{1: 8, 4: 16, 50: 32} {
+	for scannedMiB, want := range map[uint64]int{1: 8, 4: 16, 50: 32, 90: 45} {
 		if got := garbagePercent(100<<20, scannedMiB<<20); got != want {
 			t.Errorf("%d of 100 MiB have pointers: %d %%, want %d", scannedMiB, got, want)
 		}
-	}
-}
-
-func TestPointersAllowMoreGarbage(t *testing.T) {
-	const live = 400 << 20
-	few, many := garbagePercent(live, 20<<20), garbagePercent(live, 200<<20)
-	if few != 8 || many != 25 {
-		t.Errorf("GOGC is %d for few pointers and %d for many, want 8 and 25", few, many)
 	}
 }
