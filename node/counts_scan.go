@@ -51,6 +51,7 @@ type countScan struct {
 	kernel  *hostmap.Translated
 	how     reconcile.Counting
 	changes bool                // The scan is a change scan.
+	judges  bool                // The scan is the last one for which the Provenance of the numbers matters.
 	recount []byte              // recount has the keys of the recounts that this scan has taken.
 	seen    map[string]struct{} // seen has the elements of an array that the scan has passed.
 	key     []byte              // key is memory for sharedKey.
@@ -64,12 +65,12 @@ func (x *countsFeature) beginScan(m *feature.Map, changes bool) feature.CountHoo
 	if m.Shape.IsArray() {
 		s.seen = make(map[string]struct{})
 	}
-	hooks := feature.CountHooks{Read: s.read, Done: s.done}
+	s.judges = s.how.Synced && c.sums.Provenance() != nil
+	hooks := feature.CountHooks{Whole: s.judges, Read: s.read, Done: s.done}
 	if changes {
 		s.recount = c.recounts.keys
 		hooks.Recounts = c.recounts.keys
-		judges := s.how.Synced && c.sums.Provenance() != nil
-		hooks.All = c.recounts.all || judges
+		hooks.All = c.recounts.all || s.judges
 		c.recounts = recounts{keys: make([]byte, 0, len(s.recount))}
 	}
 	return hooks
@@ -84,14 +85,15 @@ func (s *countScan) sharedKey(key []byte) (shared []byte, known bool) {
 
 // differs reports whether element i of a chunk needs an exchange. key is its key in shared form.
 func (s *countScan) differs(chunk *scan.Chunk, i int, key []byte) bool {
+	postponed := s.c.sums.IsPostponed(key)
 	if w := s.kernel.Windows(); w != nil {
-		return !w.Has(chunk.Key(i), chunk.Value(i))
+		return !w.Has(chunk.Key(i), chunk.Value(i)) || postponed
 	}
 	want := s.c.sums.Sum(key)
 	if s.how.SendOnly {
 		want = s.c.sums.OwnShare(key)
 	}
-	if s.kernel.HasSum(chunk.Value(i), want) {
+	if !postponed && s.kernel.HasSum(chunk.Value(i), want) {
 		return false
 	}
 	// The next change scan passes the element again once its entry has changed or was written.
@@ -130,37 +132,41 @@ func (s *countScan) read(chunk scan.Chunk) {
 }
 
 // done implements feature.CountHooks.Done.
-func (s *countScan) done(all bool, gone []byte) {
+func (s *countScan) done(read feature.CountsRead) {
 	c := s.c
 	if s.seen != nil {
-		s.readZeros(all, gone)
+		s.readZeros(read)
 	}
 	c.sums.ReadDeferred()
 	c.sums.EndOrphans(&s.how)
 	s.x.exchange(c, c.recount)
-	if all && s.how.Synced {
-		c.sums.SetProvenance(nil) // Each element has been judged.
+	if s.judges {
+		c.sums.SetProvenance(nil)
 	}
 }
 
 // readZeros queues the elements of an array that have counts, and that the scan has left out because
 // they are all zeros. The keys of an array are the same in both forms.
-func (s *countScan) readZeros(all bool, gone []byte) {
-	read := func(element []byte) {
+func (s *countScan) readZeros(read feature.CountsRead) {
+	check := func(element []byte) {
 		_, seen := s.seen[string(element)]
 		hasCounts := slices.ContainsFunc(s.c.sums.Sum(element), func(n uint64) bool { return n != 0 })
-		if !seen && hasCounts {
+		switch {
+		case seen || !hasCounts:
+		case read.Took(element):
 			s.c.sums.Read(element)
+		default:
+			s.c.recount(element)
 		}
 	}
-	if all {
+	if read.All {
 		for element := range s.c.sums.Elements() {
-			read([]byte(element))
+			check([]byte(element))
 		}
 		return
 	}
-	for element := range slices.Chunk(slices.Concat(gone, s.recount), s.kernel.Shape().KeyBytes) {
-		read(element)
+	for element := range slices.Chunk(slices.Concat(read.Gone, s.recount), s.kernel.Shape().KeyBytes) {
+		check(element)
 	}
 }
 

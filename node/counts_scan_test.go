@@ -220,6 +220,7 @@ func TestResetBetweenTwoScans(t *testing.T) {
 }
 
 // TestExchangesKeepTheBudget lets three hosts count in all elements, with a slow kernel on one of them.
+// All add the same, so a counter often equals its sum by chance while counts of both kinds are pending.
 func TestExchangesKeepTheBudget(t *testing.T) {
 	const seconds, exchangeTime = 120, 5 * time.Millisecond
 	withTimedHosts(t, 3, withDefaults, func(t *testing.T, hosts []timedHost) {
@@ -243,6 +244,44 @@ func TestExchangesKeepTheBudget(t *testing.T) {
 				if got, want := h.sum(key), uint64(1+seconds*len(hosts)); got != want {
 					t.Fatalf("%s has the sum %d, want %d", h.Config.Node, got, want)
 				}
+			}
+		}
+	})
+}
+
+// TestCountersHoldUpNoScan lets more counters change than the budget covers. The same scans must
+// still find other changes soon, and each counter must get its turn.
+func TestCountersHoldUpNoScan(t *testing.T) {
+	withTimedHosts(t, 2, withDefaults, func(t *testing.T, hosts []timedHost) {
+		busy := hosts[0]
+		busy.meter.exchangeTime.Store(int64(30 * time.Millisecond))
+		countFor := func(seconds int) {
+			for range seconds {
+				for key := range timedElements {
+					busy.add(t, key, 1)
+				}
+				nodetest.Pass(time.Second)
+			}
+		}
+		countFor(60)
+		before := busy.sum(0)
+		busy.meter.scans.Store(0)
+		countFor(60)
+		if scans := busy.meter.scans.Load(); scans < 30 {
+			t.Errorf("the busy map has had %d scans in a minute", scans)
+		}
+		for key := range timedElements {
+			if got := hosts[1].sum(key); got <= before {
+				t.Fatalf("key %d has had no turn in a minute: its sum is %d", key, got)
+			}
+		}
+		if late := busy.MapStatus(t).Lateness; late < 5 {
+			t.Errorf("the status shows a lateness of %v s", late)
+		}
+		nodetest.Pass(time.Minute)
+		for key := range timedElements {
+			if got, want := hosts[1].sum(key), busy.sum(key); got != want {
+				t.Fatalf("after the traffic, key %d has the sum %d, want %d", key, got, want)
 			}
 		}
 	})

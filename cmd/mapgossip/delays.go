@@ -49,7 +49,7 @@ func lateWords(seconds float64) string {
 	if seconds == 0 {
 		return ""
 	}
-	return " (scans and counts are " + delayWord(seconds) + " late)"
+	return " (scans or counts are " + delayWord(seconds) + " late)"
 }
 
 func delayWord(seconds float64) string {

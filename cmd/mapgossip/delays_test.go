@@ -14,7 +14,7 @@ func TestDelaysSayHowLateAMapIs(t *testing.T) {
 		{Name: "rules", NoticeDelay: 0.01, PointerDelay: 1},
 	}, palette(false))
 	lines := strings.Split(out.String(), "\n")
-	if !strings.HasSuffix(lines[1], "(scans and counts are 12s late)") || strings.Contains(lines[2], "late") {
+	if !strings.HasSuffix(lines[1], "(scans or counts are 12s late)") || strings.Contains(lines[2], "late") {
 		t.Errorf("got:\n%s", &out)
 	}
 }

@@ -35,6 +35,7 @@ func (b *batches) read(ctx context.Context, p *pass) error {
 				p.changed++
 				m = p.markOf(key, compared, 0)
 				p.add(key, value)
+				p.count(&m, key, value)
 			}
 			b.push(key, m)
 		}

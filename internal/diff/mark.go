@@ -7,7 +7,7 @@ type mark struct{ key, value, state uint32 }
 const (
 	markKnown   = 1 << iota // The other bits are the hash of the state.
 	markHidden              // A read has hidden a change, which the next read without stateOnly passes.
-	markDoubted             // See Reader.Doubt.
+	markDoubted             // Parts.Counted must get the element, even if it is unchanged.
 	markFlags   = markKnown | markHidden | markDoubted
 )
 

@@ -58,7 +58,7 @@ func (s *pages) read(ctx context.Context, p *pass) error {
 			return err
 		}
 		next++
-		changes := p.changed + p.hidden
+		changes := p.changed + p.counted
 		if next%piecePages != 0 && changes < flushedAt+pieceChanges {
 			return nil
 		}
@@ -77,6 +77,9 @@ func (s *pages) lookUpDisplaced(p *pass) error {
 	s.displaced = make(map[string]struct{}) // A Go map keeps the memory of its peak.
 	for key := range keys {
 		found, err := s.lookUp(p, []byte(key))
+		if found != nil {
+			p.count(new(mark), []byte(key), found)
+		}
 		if err == nil && p.changed%pieceChanges == 0 {
 			err = p.flush()
 		}
@@ -117,7 +120,7 @@ func (s *pages) compare(p *pass, was *page, memory *mapwatch.Page) error {
 		case !bytes.Equal(key, oldKey):
 			s.displaced[string(oldKey)] = struct{}{}
 		case !p.mustPass(m, key, value, link):
-			if m.state&markHidden != 0 {
+			if m.state&(markHidden|markDoubted) != 0 {
 				was.sum = 0
 			}
 			continue
@@ -144,6 +147,12 @@ func (s *pages) compare(p *pass, was *page, memory *mapwatch.Page) error {
 		}
 		*m, used = p.markOf(key, value, link), used || found != nil
 		copy(oldKey, key)
+		if found != nil {
+			p.count(m, key, found)
+		}
+		if m.state&markDoubted != 0 {
+			was.sum = 0
+		}
 	}
 	if !used {
 		was.marks, was.keys = nil, nil

@@ -48,10 +48,11 @@ type Parts struct {
 	State func(value []byte) []byte
 	// StateOnly makes each read one with stateOnly.
 	StateOnly bool
-	// Hidden gets each element in which a read hides a new change, before the read ends that piece
-	// of work. The value is blanked, may be half written, and is valid during the call. Hidden may
-	// be nil.
-	Hidden func(key, value []byte)
+	// Counted gets each element that a read passes, or in which it hides a new change, before the read
+	// ends that piece of work. The value may be blanked and half written, and is valid during the
+	// call. If Takes is false for the key, a later read gives Counted the element. Both may be nil.
+	Counted func(key, value []byte)
+	Takes   func(key []byte) bool
 }
 
 // NewReader returns a Reader whose first read passes all elements.
@@ -68,8 +69,8 @@ func (r *Reader) Forget(key []byte) {
 	}
 }
 
-// Doubt is like Forget, but lets the next read pass the element to Parts.Hidden instead, which
-// needs no lookup.
+// Doubt makes a read give the element with this key to Parts.Counted, even if it is unchanged. Unlike
+// Forget, it causes no lookup if the element has a hidden change.
 func (r *Reader) Doubt(key []byte) {
 	if r.previous != nil {
 		r.doubted = append(r.doubted, r.hash(key))
@@ -151,7 +152,7 @@ type pass struct {
 	keys, values []byte // These elements wait for flush.
 	copied       []byte // copied is memory for blanked.
 	changed      int    // This many elements need a lookup, in this read or in a later one.
-	hidden       int    // Parts.Hidden has got this many.
+	counted      int    // Parts.Counted has got this many without a lookup.
 	unconfirmed  int    // For this many, a lookup has returned another value than the memory had.
 }
 
@@ -186,8 +187,9 @@ func (p *pass) mustPass(m *mark, key, value []byte, salt uint32) bool {
 	if !changed && m.state&(markHidden|markDoubted) == 0 {
 		return false
 	}
+	hasNews := changed || m.state&markHidden != 0
 	mayHide := p.stateOnly && m.state&markKnown != 0
-	if !mayHide {
+	if hasNews && !mayHide {
 		return true
 	}
 	if changed {
@@ -195,25 +197,33 @@ func (p *pass) mustPass(m *mark, key, value []byte, salt uint32) bool {
 			return true
 		}
 		m.value = hash
-		m.state &^= markDoubted
-		p.hide(key, value)
-	}
-	// Only a change proves that an element is in use. A free one has an earlier value of its key.
-	if m.state&markDoubted != 0 {
+		if p.count(m, key, value) {
+			p.counted++
+		}
+	} else if m.state&markDoubted != 0 && p.parts.Takes(key) {
+		// Only a change proves that an element is in use. A free one has an earlier value of its key.
 		return true
 	}
-	if !p.parts.StateOnly { // A later read passes the element.
+	if hasNews && !p.parts.StateOnly { // A later read passes the element.
 		m.state |= markHidden
 		p.changed++
 	}
 	return false
 }
 
-func (p *pass) hide(key, value []byte) {
-	if p.parts.Hidden != nil {
-		p.parts.Hidden(key, value)
-		p.hidden++
+// count gives an element to Parts.Counted, or notes in its mark that a later read must do that. It
+// reports whether Parts.Counted has got the element.
+func (p *pass) count(m *mark, key, value []byte) bool {
+	if p.parts.Counted == nil {
+		return false
 	}
+	if !p.parts.Takes(key) {
+		m.doubt()
+		return false
+	}
+	m.state &^= markDoubted
+	p.parts.Counted(key, value)
+	return true
 }
 
 func (p *pass) add(key, value []byte) {

@@ -285,14 +285,16 @@ func TestBlankedBitsCostNothing(t *testing.T) {
 	})
 }
 
-// TestHiddenChangesFollowTheMap checks that the passed and the hidden elements together show each
-// change, and each doubted element, in the first read after it.
-func TestHiddenChangesFollowTheMap(t *testing.T) {
+// TestCountedFollowsTheMap checks that Parts.Counted gets each change and each doubted element, in
+// the first read that takes its key.
+func TestCountedFollowsTheMap(t *testing.T) {
 	for _, always := range []bool{false, true} {
 		bothSources(t, func(t *testing.T, m *table, r *mirror) {
 			random := rand.New(rand.NewPCG(seed.Base(), 0))
-			hidden := contents{}
-			r.withParts(Parts{State: lowHalf, StateOnly: always, Hidden: func(key, value []byte) { _ = hidden.add(key, value, 1) }})
+			counted := contents{}
+			turn := byte(0xff) // turn has a bit for each eighth of the keys.
+			takes := func(key []byte) bool { return turn>>(key[0]%8)&1 != 0 }
+			r.withParts(Parts{State: lowHalf, StateOnly: always, Takes: takes, Counted: func(key, value []byte) { _ = counted.add(key, value, 1) }})
 			for range 200 {
 				for range 1 << random.IntN(7) {
 					key := random.Uint64N(600)
@@ -303,17 +305,16 @@ func TestHiddenChangesFollowTheMap(t *testing.T) {
 					case kind == 1:
 						m.update(key, value)
 					case kind < 4:
-						delete(r.known, string(word(key)))
+						delete(counted, string(word(key)))
 						r.Doubt(word(key))
 					default:
 						m.poke(key, value)
 					}
 				}
-				clear(hidden)
-				r.follow(random.IntN(4) > 0)
-				maps.Copy(r.known, hidden)
+				turn = byte(random.Uint32() | random.Uint32())
+				r.check(always || random.IntN(4) > 0)
 				for key, i := range m.at {
-					if got := r.known[string(word(key))]; !bytes.Equal(got, word(m.elements[i].Value)) {
+					if got := counted[string(word(key))]; takes(word(key)) && !bytes.Equal(got, word(m.elements[i].Value)) {
 						t.Fatalf("seed %d: key %d has the value %x, but the reads show %x", seed.Base(), key, m.elements[i].Value, got)
 					}
 				}
@@ -325,8 +326,8 @@ func TestHiddenChangesFollowTheMap(t *testing.T) {
 func TestHiddenChangesNeedNoLookups(t *testing.T) {
 	bothSources(t, func(t *testing.T, m *table, r *mirror) {
 		hidden := 0
-		r.withParts(Parts{State: lowHalf, StateOnly: true, Hidden: func(_, _ []byte) { hidden++ }})
-		m.lookups = 0
+		r.withParts(Parts{State: lowHalf, StateOnly: true, Takes: func([]byte) bool { return true }, Counted: func(_, _ []byte) { hidden++ }})
+		m.lookups, hidden = 0, 0
 		for key := range m.at {
 			m.poke(key, 1<<32+1)
 		}

@@ -7,14 +7,14 @@ import (
 	"github.com/mapgossip/mapgossip/internal/phrase"
 )
 
-// LateScans returns the finding that the scans of a map have been late for some time.
+// LateScans returns the finding that the scans or the counts of a map have been late for some time.
 func LateScans(mapName string, late time.Duration, hasCounters bool) Finding {
 	what := "changes that no hook reports"
 	if hasCounters {
-		what = "counts, and other " + what + ","
+		what = "counts"
 	}
 	return Finding{code: CodeLateScans, Map: mapName, Kind: notice,
-		Evidence: fmt.Sprintf("map %s: %s are shared about %s late, because the agent cannot read the map more often", mapName, what, phrase.Rounded(late)),
+		Evidence: fmt.Sprintf("map %s: %s are shared about %s late, because the agent lacks the CPU time for them", mapName, what, phrase.Rounded(late)),
 		Remedy: "if the agent uses less than a quarter of a core, give it more CPU time; " +
 			"otherwise share fewer elements, or declare as 'local' the counters that other hosts do not need"}
 }

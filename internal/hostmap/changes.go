@@ -19,14 +19,10 @@ type Changes struct {
 	// Result belongs to the latest Scan. Its keys are in shared form.
 	diff.Result
 
-	// Counted has, in host form, the elements of the present chunk whose counters may have changed.
-	// They include those that Scan ignores. It is empty for a map without counters.
-	Counted scan.Chunk
+	Counted Counted // Counted also gets the elements whose changes Scan ignores.
 
 	of      Map
 	readers []*diff.Reader // readers are in the order of Map.Watched.
-
-	countedKeys, countedValues []byte // These elements wait for the next Counted.
 }
 
 // NewChanges returns a Changes whose first Scan passes all elements.
@@ -35,7 +31,8 @@ func NewChanges(m Map) *Changes {
 	for _, one := range m.Watched() {
 		parts := m.Fields().partsOf(one.Shape())
 		if m.Fields().Numbers() > 0 {
-			parts.Hidden = c.addCounted
+			parts.Takes = c.Counted.takes
+			parts.Counted = c.Counted.add
 		}
 		c.readers = append(c.readers, diff.NewReader(one, parts))
 	}
@@ -76,20 +73,7 @@ func (m *Translated) partsOf(watched mapwatch.Shape) diff.Parts {
 	return parts
 }
 
-// addCounted adds elements to the next Counted. Their keys and values lie end to end.
-func (c *Changes) addCounted(keys, values []byte) {
-	c.countedKeys = append(c.countedKeys, keys...)
-	c.countedValues = append(c.countedValues, values...)
-}
-
-// setCounted makes Counted of the elements that have waited for it.
-func (c *Changes) setCounted(host mapwatch.Shape) {
-	c.Counted = scan.NewChunk(host, c.countedKeys, c.countedValues, len(c.countedKeys)/host.KeyBytes)
-	c.countedKeys = c.countedKeys[:0]
-	c.countedValues = c.countedValues[:0]
-}
-
-// Recount makes the next Scan put the elements with these keys into Counted. The keys are in host
+// Recount makes a Scan put the elements with these keys into Counted. The keys are in host
 // form, and lie end to end.
 func (c *Changes) Recount(keys []byte) {
 	for key := range slices.Chunk(keys, c.of.Watched()[0].Shape().KeyBytes) {
@@ -121,8 +105,7 @@ func (c *Changes) Scan(ctx context.Context, fn func(keys, values []byte, n int) 
 	for index, r := range c.readers {
 		result, err := r.Read(ctx, c.StateOnly, func(keys, values []byte, n int) error {
 			if t.Numbers() > 0 {
-				c.addCounted(keys, values)
-				c.setCounted(host)
+				c.Counted.endChunk(host)
 			}
 			if t != nil {
 				if host.IsArray() { // An element with nothing but local fields counts as absent.

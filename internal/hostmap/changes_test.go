@@ -48,10 +48,11 @@ func TestWhichChangesMatter(t *testing.T) {
 			}
 			defer m.Close()
 			changes := NewChanges(m)
+			changes.Counted.Takes = func([]byte) bool { return true }
 			read := func() (passed, counted int) {
 				if err := changes.Scan(t.Context(), func(_, _ []byte, n int) error {
 					passed += n
-					counted += changes.Counted.Len
+					counted += changes.Counted.Chunk.Len
 					return nil
 				}); err != nil {
 					t.Fatal(err)

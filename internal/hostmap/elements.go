@@ -9,9 +9,7 @@ import (
 // Elements reads all elements of a Map, in shared form. It is not safe for concurrent use.
 type Elements struct {
 	Map
-	// Counted has the elements of the present chunk in host form. It is empty for a map without
-	// counters.
-	Counted scan.Chunk
+	Counted Counted
 }
 
 // NewElements returns the Elements of m.
@@ -25,8 +23,14 @@ func (e *Elements) Scan(ctx context.Context, fn func(keys, values []byte, n int)
 	}
 	// A map with counters is a single kernel map, and has no Subset.
 	var shared sharedChunk
+	host := t.Map.Shape()
 	return scan.Reader{}.Read(ctx, t.Map, func(c scan.Chunk) error {
-		e.Counted = c
+		for i := range c.Len {
+			if e.Counted.takes(c.Key(i)) {
+				e.Counted.add(c.Key(i), c.Value(i))
+			}
+		}
+		e.Counted.endChunk(host)
 		shared.translate(t, c)
 		return fn(shared.keys, shared.values, shared.count)
 	})

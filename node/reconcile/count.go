@@ -81,6 +81,7 @@ type sum struct {
 	live       int32      // how many of the element's entries are not tombstones
 	exchanged  tick       // when the latest exchange ended; zero: there was none
 	isNew      bool       // the kernel has evicted the element since that exchange
+	postponed  bool       // the kernel lacks counts of other hosts, see Counts.Postpones
 	due        bool       // the element is in Counts.due
 	read       bool       // the next exchange publishes what programs of this host have added
 }
@@ -219,7 +220,9 @@ func (c *Counts) receive(e crdt.Entry, from string) (crdt.Slot, bool, error) {
 	if !won {
 		return slot, false, err
 	}
-	if !postponed {
+	if postponed {
+		c.sumOf(elementOf(e.Key)).postponed = true
+	} else {
 		c.Touch(elementOf(e.Key))
 	}
 	c.Map.Counters.Remote++
@@ -253,6 +256,13 @@ func (c *Counts) restore(e crdt.Entry) error {
 		c.Touch(elementOf(e.Key))
 	}
 	return err
+}
+
+// IsPostponed reports whether an element needs an exchange for Postpones. Its numbers do not show
+// that: programs may have added just as much as the kernel lacks.
+func (c *Counts) IsPostponed(element []byte) bool {
+	s := c.sums[string(element)]
+	return s != nil && s.postponed
 }
 
 // Inherit takes over the entries of an earlier Counts. The entries keep their versions, so members

@@ -200,6 +200,7 @@ func (c *Counts) Exchanged(op mapwatch.TallyOp, how *Counting, wall int64) (sent
 	}
 	s.read = false
 	s.isNew = false
+	s.postponed = false
 	s.exchanged = tickOf(how.Exchanged)
 	if s.live == 0 && !s.due && sent {
 		delete(c.sums, string(op.Key))

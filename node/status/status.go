@@ -163,8 +163,8 @@ type MapStatus struct {
 	// to an old element. Both are 0 if unknown.
 	NoticeDelay  float64 `json:"notice_delay_seconds,omitempty"`
 	PointerDelay float64 `json:"pointer_delay_seconds,omitempty"`
-	// Lateness is by how much the map's scans, and with them its counts, have lately come later than
-	// they should, because the budget or the host lacks CPU time. It is 0 if they are on time.
+	// Lateness is by how much the map's scans or its counts have lately come later than they
+	// should, because the budget or the host lacks CPU time. It is 0 if they are on time.
 	Lateness float64 `json:"lateness_seconds,omitempty"`
 
 	// Purged is how many entries of other hosts a program of this host has deleted at once, if

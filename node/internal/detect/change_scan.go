@@ -28,7 +28,7 @@ func (sc *Scanner) scanChanges(ctx context.Context, m *Map, kind reconcile.Chang
 		if m.Kernel == nil || m.Stage != feature.Live {
 			return
 		}
-		counters = r.beginCounting(true, true)
+		counters = r.beginCounting(countingKind{changes: true, budgeted: true, awaited: report != nil})
 		// m.changes stays nil until this scan is complete, so that a partial read is forgotten.
 		changes, m.changes = m.changes, nil
 		recountsAll := counters != nil && counters.All
@@ -54,6 +54,7 @@ func (sc *Scanner) scanChanges(ctx context.Context, m *Map, kind reconcile.Chang
 	}
 	if counters != nil {
 		changes.Recount(counters.Recounts)
+		counters.collectIn(&changes.Counted)
 	}
 
 	compare := func(c scan.Chunk) error {
@@ -70,7 +71,7 @@ func (sc *Scanner) scanChanges(ctx context.Context, m *Map, kind reconcile.Chang
 		if err := compare(c); err != nil {
 			return err
 		}
-		return counters.read(ctx, changes.Counted)
+		return counters.read(ctx, changes.Counted.Chunk)
 	})
 	if err != nil {
 		return readError(ctx, lease, err)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/scan"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
@@ -22,27 +23,51 @@ func (m *Map) hasCounters() bool { return m.Translation().Numbers() > 0 }
 // stands for a map without counters.
 type counting struct {
 	feature.CountHooks
-	lease feature.Lease
+	r        *reading
+	visit    feature.Lease
+	budgeted bool // The scan rests.
+	turn     turn
+	work     time.Duration // work is that of all calls of Read so far.
+}
+
+// countingKind describes the scan that feeds the counters.
+type countingKind struct {
+	changes  bool // It is a change scan.
+	budgeted bool // It rests.
+	awaited  bool // A caller waits for all changes.
 }
 
 // beginCounting returns the counting of a scan that begins now. It must run on the event loop.
-// budgeted says that the scan rests, and changes that it is a change scan.
-func (r *reading) beginCounting(budgeted, changes bool) *counting {
+func (r *reading) beginCounting(kind countingKind) *counting {
 	m, sc := r.m, r.sc
 	if m.Stage != feature.Live || !m.hasCounters() {
 		return nil
 	}
-	call := func(ctx context.Context, f func()) error {
-		resume := r.pauseMeasurement()
-		defer resume()
-		return sc.host.Loop.Visit(ctx, func() {
-			work := countWeight * sc.host.Stopwatch.Measure(f)
-			if budgeted { // The rest follows the scan's next piece of work.
-				sc.budget.spend(&m.account, min(work, plausibleWork(0)), sc.host.Now())
-			}
-		})
+	c := &counting{CountHooks: sc.Counting(m.Map, kind.changes), r: r, visit: m.Lease(sc.host.Loop.Visit), budgeted: kind.budgeted, turn: m.turns.Next()}
+	if c.Whole || kind.awaited || !kind.budgeted {
+		c.turn = wholeTurn
 	}
-	return &counting{CountHooks: sc.Counting(m.Map, changes), lease: m.Lease(call)}
+	return c
+}
+
+// collectIn makes a read collect the elements whose turn it is.
+func (c *counting) collectIn(counted *hostmap.Counted) {
+	if c != nil {
+		counted.Takes = c.turn.has
+	}
+}
+
+// call runs f on the event loop, counts its work against the budget, and returns that work. The
+// rest follows the scan's next piece of work.
+func (c *counting) call(ctx context.Context, f func()) (work time.Duration, err error) {
+	sc := c.r.sc
+	resume := c.r.pauseMeasurement()
+	defer resume()
+	err = c.visit.Call(ctx, func() { work = sc.host.Stopwatch.Measure(f) })
+	if c.budgeted {
+		sc.budget.spend(&c.r.m.account, min(countWeight*work, plausibleWork(0)), sc.host.Now())
+	}
+	return work, err
 }
 
 // read passes some elements in host form. It blocks.
@@ -50,15 +75,21 @@ func (c *counting) read(ctx context.Context, elements scan.Chunk) error {
 	if c == nil || elements.Len == 0 {
 		return nil
 	}
-	return c.lease.Call(ctx, func() { c.Read(elements) })
+	work, err := c.call(ctx, func() { c.Read(elements) })
+	c.work += work
+	return err
 }
 
-// end reports the end of the scan's read, as in feature.CountHooks.Done. It blocks.
+// end reports the end of the scan's read, as in feature.CountsRead. It blocks.
 func (c *counting) end(ctx context.Context, all bool, gone []byte) error {
 	if c == nil {
 		return nil
 	}
-	return c.lease.Call(ctx, func() { c.Done(all, gone) })
+	_, err := c.call(ctx, func() {
+		c.Done(feature.CountsRead{All: all, Gone: gone, Took: c.turn.has})
+		c.r.m.turns.Ended(c.turn, c.r.work, c.work, c.r.sc.host.Now())
+	})
+	return err
 }
 
 // SpendOnExchanges counts work against the budget that was done for counters outside a scan. It

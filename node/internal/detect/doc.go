@@ -20,7 +20,7 @@
 //
 // A reader decides nothing. It passes what it has read to the map's reconcile.Map, and to the
 // features that have subscribed to scans. Change scans and full scans also feed the map's counters
-// (counters.go). A key that differs from its entry is unsettled until the reconcile.Map has had it
+// (counters.go, count_turns.go). A key that differs from its entry is unsettled until the reconcile.Map has had it
 // looked up again. A crash loses the changes that no reader has noticed yet: delays.go measures that
 // delay, and lateness.go reports scans that come too late. A reader reads a map in chunks, and may
 // rest (pause) between them.

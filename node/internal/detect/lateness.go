@@ -32,13 +32,17 @@ func (m *Map) readsEvery() time.Duration {
 	return m.ScansEvery()
 }
 
-// Lateness returns by how much the map's scans, and with them its counts, have lately come later
+// Lateness returns by how much the map's scans or its counts have lately come later
 // than they should. It is 0 if they are on time, or if the map is not replicated now.
 func (m *Map) Lateness(now int64) time.Duration {
 	if m.Stage != feature.Live || m.Replaced {
 		return 0
 	}
-	late := m.delays.inPlace.Longest(0, now) - m.readsEvery()
+	apart := m.delays.inPlace.Longest(0, now)
+	if m.hasCounters() {
+		apart = max(apart, m.turns.rounds.Longest(0, now))
+	}
+	late := apart - m.readsEvery()
 	if late < leastLateness {
 		return 0
 	}

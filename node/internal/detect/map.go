@@ -46,6 +46,7 @@ type Map struct {
 
 	delays delays
 	late   lateness
+	turns  countTurns
 }
 
 // Scanning reports whether a regular or extra scan is running.

@@ -56,7 +56,7 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 		for _, f := range sc.on.Scanning {
 			features = append(features, f(m.Map))
 		}
-		counters = r.beginCounting(purpose == scanCompare, false)
+		counters = r.beginCounting(countingKind{budgeted: purpose == scanCompare, awaited: report != nil})
 	}); err != nil {
 		return err
 	}
@@ -69,6 +69,7 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 		return feature.ErrReplaced
 	}
 	elements := hostmap.NewElements(kernel)
+	counters.collectIn(&elements.Counted)
 	consume := func(c scan.Chunk) error {
 		for _, f := range features {
 			if f.Read != nil {
@@ -87,7 +88,7 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 		if err != nil {
 			return err
 		}
-		return counters.read(ctx, elements.Counted)
+		return counters.read(ctx, elements.Counted.Chunk)
 	}
 	wait := sc.awaitLookups(ctx, m, s)
 	if purpose == scanCompare {

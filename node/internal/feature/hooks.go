@@ -115,11 +115,23 @@ type CountHooks struct {
 	// even if they look unchanged. All says that it must pass every element.
 	Recounts []byte
 	All      bool
+	// Whole says that Read must get all that the scan passes, however long that takes. Otherwise
+	// the counters of a very busy map take turns.
+	Whole bool
 	// Read gets elements whose counters may have changed, in host form.
 	Read func(c scan.Chunk)
-	// Done follows the last Read, unless the scan has failed. all says that Read has got every
-	// element. Otherwise gone has the keys that have left the kernel map, and perhaps others.
-	Done func(all bool, gone []byte)
+	// Done follows the last Read, unless the scan has failed.
+	Done func(CountsRead)
+}
+
+// CountsRead says which elements CountHooks.Read has got during a scan.
+type CountsRead struct {
+	// All says that the scan has passed every element. Otherwise Gone has the keys that have left the
+	// kernel map, and perhaps others.
+	All  bool
+	Gone []byte
+	// Took reports whether it was the turn of a key in host form. Read has got no other keys.
+	Took func(key []byte) bool
 }
 
 // Hook holds the functions that have subscribed to one point of the event loop.
