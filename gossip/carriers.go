@@ -16,15 +16,18 @@ type Carriers struct {
 func (c *Cluster) Carriers() map[string]Carriers {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	n, byMap := c.proofs.censusLocked(), make(map[string]Carriers)
+	n := c.proofs.censusLocked()
+	byMap := make(map[string]Carriers)
 	for name, h := range n.holders {
 		if h.claiming != 1 || claimsTraffic(n.own.parts[name]) {
 			continue
 		}
-		carriers, moving := Carriers{serving: make(map[string]bool)}, false
+		carriers := Carriers{serving: make(map[string]bool)}
+		moving := false
 		for _, r := range n.living {
 			if part := n.parts(r)[name]; n.configured[r][name] && part.Role != wire.RoleStandby {
-				carriers.serving[r.Node], moving = true, moving || part.Incoming
+				carriers.serving[r.Node] = true
+				moving = moving || part.Incoming
 				if claimsTraffic(part) {
 					carriers.active = r.Node
 				}

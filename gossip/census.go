@@ -72,7 +72,8 @@ func (h holders) with(part Part) holders {
 // limit returns, by map name, the node ID patterns of the members that are meant to have the map.
 // If members disagree about who should have a map, the result is the union of their lists.
 func (n *Census) limit() map[string][]string {
-	limits, all := make(map[string][]string), make(map[string]bool)
+	limits := make(map[string][]string)
+	all := make(map[string]bool)
 	for _, r := range n.living {
 		for name, part := range n.parts(r) {
 			if len(part.Members) > 0 {
@@ -121,7 +122,8 @@ func (n *Census) unbacked(name string, r *member) string {
 	if !n.configured[r][name] {
 		return ""
 	}
-	own, h := n.parts(r)[name], n.holders[name]
+	own := n.parts(r)[name]
+	h := n.holders[name]
 	if !own.Deaf {
 		h.keeping--
 	}

@@ -35,7 +35,8 @@ func (c *Cluster) Unheld(ctx context.Context, mapName string, entries []crdt.Ent
 	for at, some := range buckets[:] {
 		for _, p := range earlier {
 			var err error
-			if some, err = c.queries.unheld(ctx, p, m, at, some); err != nil {
+			some, err = c.queries.unheld(ctx, p, m, at, some)
+			if err != nil {
 				return nil, fmt.Errorf("ask %s for the elements of map %s: %w", p.Node, mapName, err)
 			}
 		}
@@ -52,7 +53,8 @@ func (q *queries) unheld(ctx context.Context, p *peer, m *localMap, bucket int, 
 		if err != nil {
 			return nil, err
 		}
-		from, more = chunk.Next, chunk.More
+		from = chunk.Next
+		more = chunk.More
 		for i, theirs := range chunk.Entries {
 			at := slices.IndexFunc(entries, func(e crdt.Entry) bool { return e.Version == theirs.Version && slices.Equal(e.Key, theirs.Key) })
 			pending, absent := chunk.Lacks(i)
@@ -60,7 +62,8 @@ func (q *queries) unheld(ctx context.Context, p *peer, m *localMap, bucket int, 
 				continue
 			}
 			if !absent { // A standby or send-only member also misses entries that it never evicted.
-				if absent, err = q.lacksElement(ctx, p, m, theirs.Key); err != nil {
+				absent, err = q.lacksElement(ctx, p, m, theirs.Key)
+				if err != nil {
 					return nil, err
 				}
 			}
@@ -94,7 +97,8 @@ func (pr *proofs) noteRooms(p *peer, asked int64) {
 		for name, room := range r.report.room {
 			missing[name] = Missing{Waiting: room.Waiting}
 		}
-		r.evidence.missing, r.evidence.polled = missing, asked
+		r.evidence.missing = missing
+		r.evidence.polled = asked
 	}
 }
 

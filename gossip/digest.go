@@ -55,7 +55,8 @@ func (dg *digester) compareDigests(ctx context.Context, p *peer, theirs wire.Sta
 			if !t.Known {
 				return nil, nil, fmt.Errorf("map %s: the member tells no digest", t.Name)
 			}
-			reported[m], common = t, append(common, m)
+			reported[m] = t
+			common = append(common, m)
 		}
 	}
 	own := make(map[*localMap]wire.MapState, len(common))
@@ -67,7 +68,8 @@ func (dg *digester) compareDigests(ctx context.Context, p *peer, theirs wire.Sta
 		if err := stores.Learn(ctx, m.Name, t.Progress, false); err != nil {
 			return err
 		}
-		if own[m], err = mapState(ctx, stores, m); err != nil || !areEqual(own[m], *t) {
+		own[m], err = mapState(ctx, stores, m)
+		if err != nil || !areEqual(own[m], *t) {
 			return err
 		}
 		return stores.Learn(ctx, m.Name, t.Progress, true)
@@ -122,7 +124,9 @@ func (dg *digester) state(ctx context.Context) (s wire.State, changes uint64) {
 	for i := range s.Maps {
 		m := &s.Maps[i]
 		state, known := read[all[i]]
-		m.Digest, m.Progress, m.Known = state.Digest, state.Progress, known
+		m.Digest = state.Digest
+		m.Progress = state.Progress
+		m.Known = known
 	}
 	return s, changes
 }
@@ -134,8 +138,10 @@ type peerDigests struct {
 }
 
 func (d peerDigests) Query(ctx context.Context) (wire.State, func(wire.State) ([]string, error)) {
-	dg, p := d.digester, d.peer
-	began, cluster := dg.cfg.Boot(), dg.readiness.sharedCluster(p)
+	dg := d.digester
+	p := d.peer
+	began := dg.cfg.Boot()
+	cluster := dg.readiness.sharedCluster(p)
 	sent, changes := dg.state(ctx)
 	return sent, func(theirs wire.State) ([]string, error) {
 		dg.reports.noteKnows(p, changes)
@@ -159,7 +165,8 @@ func (d peerDigests) Compare(ctx context.Context, theirs wire.State) ([]string, 
 		for i := range reply.Maps {
 			m := &reply.Maps[i]
 			if at := slices.IndexFunc(compared, func(o wire.MapState) bool { return o.Name == m.Name }); at >= 0 {
-				m.Digest, m.Progress = compared[at].Digest, compared[at].Progress
+				m.Digest = compared[at].Digest
+				m.Progress = compared[at].Progress
 			}
 		}
 		return reply
@@ -167,7 +174,8 @@ func (d peerDigests) Compare(ctx context.Context, theirs wire.State) ([]string, 
 }
 
 func (d peerDigests) Encode(s wire.State) []byte {
-	reports, p := d.digester.reports, d.peer
+	reports := d.digester.reports
+	p := d.peer
 	for i := range s.Maps {
 		s.Maps[i].Progress = reports.abridge(p, s.Maps[i].Name, s.Maps[i].Progress)
 	}

@@ -51,7 +51,8 @@ func (e *endpoint) nextPacket() (memberlist.Packet, bool) {
 // encryption layer if the receiver supports that layer.
 func (e *endpoint) writePacket(packet []byte, to memberlist.Address) (sent time.Time, err error) {
 	if e.keys != nil && wire.KnowsGuests(to.Name) {
-		if packet, err = e.keys.SealPacket(packet); err != nil {
+		packet, err = e.keys.SealPacket(packet)
+		if err != nil {
 			return sent, err
 		}
 	}

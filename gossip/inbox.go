@@ -50,7 +50,8 @@ func (i *inbox) discard() {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.charge(-i.bytes)
-	i.frames, i.closed = nil, true
+	i.frames = nil
+	i.closed = true
 }
 
 // raise increases the byte limit of the inbox. It never lowers the limit.

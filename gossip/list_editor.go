@@ -79,7 +79,8 @@ func (t *listEditor) heard(m *swim.PushPull) (card []byte) {
 		return t.unifier.called(other, len(slices.Collect(livingParties(m))) > 1, t.resolver.ownAddrs()).Encode("")
 	case t.call == nil:
 	case foreign:
-		t.call.callee, t.call.foreign = other, true
+		t.call.callee = other
+		t.call.foreign = true
 	default:
 		if i := slices.IndexFunc(m.Members, func(l swim.Member) bool { return l.Name == state.Sender }); i >= 0 {
 			t.call.callee, _ = partyOf(m.Members[i])

@@ -69,7 +69,8 @@ func (m *localMap) compareOutline(theirs Map) (moved string, pending bool) {
 
 // outlineChange is compareOutline with the whole result.
 func (m *localMap) outlineChange(theirs Map) (change outlineChange, pending bool) {
-	o, id := m.outline.Load(), theirs.OutlineID
+	o := m.outline.Load()
+	id := theirs.OutlineID
 	if id == 0 || o.spec.OutlineID == 0 || id == o.spec.OutlineID || !m.SameShape(theirs) {
 		return outlineChange{}, false
 	}

@@ -28,7 +28,8 @@ type Capacity struct {
 
 // Capacities returns the sizes that the other members have reported for the named map.
 func (c *Cluster) Capacities(mapName string) (all Capacities) {
-	m, now := c.maps.find(mapName), c.cfg.Now()
+	m := c.maps.find(mapName)
+	now := c.cfg.Now()
 	if m == nil {
 		return all
 	}
@@ -41,7 +42,8 @@ func (c *Cluster) Capacities(mapName string) (all Capacities) {
 		}
 		some := &all.Living
 		if r.gone() {
-			if some = &all.Awaited; latest[r.Node] != r || r.removed || r.state == StateLeft && now.Sub(r.since) > RestartTime {
+			some = &all.Awaited
+			if latest[r.Node] != r || r.removed || r.state == StateLeft && now.Sub(r.since) > RestartTime {
 				continue
 			}
 			all.Dead = all.Dead || r.state != StateLeft

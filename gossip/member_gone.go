@@ -46,7 +46,8 @@ func (m *members) awaits(r *member) bool {
 func (m *members) awaited() (gone []Gone, sum uint64) {
 	for _, r := range m.latestGone() {
 		if m.awaits(r) {
-			gone, sum = append(gone, r.asGone()), sum+overlay.ID(r.name)
+			gone = append(gone, r.asGone())
+			sum = sum + overlay.ID(r.name)
 		}
 	}
 	return gone, sum
@@ -83,7 +84,8 @@ func (m *members) lastPartner(gone map[string]*member) (last *member) {
 // shown returns, by node ID, the departed members that the status lists: the missing members, and
 // those that have just left.
 func (m *members) shown() map[string]*member {
-	shown, now := m.missed(), m.cfg.Now()
+	shown := m.missed()
+	now := m.cfg.Now()
 	for node, r := range m.latestGone() {
 		if r.state == StateLeft && r.goneFor(now) < showLeft {
 			shown[node] = r
@@ -97,7 +99,9 @@ func (m *members) shown() map[string]*member {
 // there are more records than goneLimit, forgetGone also drops the oldest ones, and those of
 // missing members last.
 func (m *members) forgetGone() {
-	now, latest, missed := m.cfg.Now(), m.latestGone(), m.missed()
+	now := m.cfg.Now()
+	latest := m.latestGone()
+	missed := m.missed()
 	var gone []*member
 	for _, r := range m.byName {
 		if r.gone() && !r.self {
@@ -163,7 +167,8 @@ func (p *pastMembers) add(members ...wire.PastMember) {
 		case !is || m.Start > known.Start:
 			past[m.ID] = m
 		case m.Start == known.Start:
-			known.Left, known.Removed = known.Left || m.Left, known.Removed || m.Removed
+			known.Left = known.Left || m.Left
+			known.Removed = known.Removed || m.Removed
 			past[m.ID] = known
 		}
 	}
@@ -185,7 +190,8 @@ func (past pastMembers) list() wire.Past {
 // instance or a later one.
 func (past pastMembers) amend(g Gone) Gone {
 	if m, is := past[wire.PastID(g.Node)]; is && m.Start >= g.Start {
-		if g.Removed = g.Removed || m.Removed; m.Left {
+		g.Removed = g.Removed || m.Removed
+		if m.Left {
 			g.State = StateLeft
 		}
 	}

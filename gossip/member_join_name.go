@@ -38,7 +38,9 @@ func (w wanted) ofLongNames(listed bool) iter.Seq[netip.AddrPort] {
 // quotaLocked returns how many addresses this round of joining may dial, of those from DNS answers
 // that are too long to dial in full.
 func (j *joiner) quotaLocked(w wanted) int {
-	listed, fruitless, pending := 0, 0, 0
+	listed := 0
+	fruitless := 0
+	pending := 0
 	for addr := range w.ofLongNames(true) {
 		listed++
 		switch a := j.contacts.attempts[addr]; {

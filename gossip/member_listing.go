@@ -103,7 +103,8 @@ func (ro *roster) followNamesLocked(ls listings) {
 	latest := ro.members.latestGone()
 	for _, r := range ro.members.byName {
 		if l := ls.byAddr[r.addr]; l != nil && (!r.gone() || !taken[r.addr]) {
-			if r.listing = l; r.firstListed.IsZero() {
+			r.listing = l
+			if r.firstListed.IsZero() {
 				r.firstListed = l.at
 			}
 		} else if latest[r.Node] == r && ro.members.awaits(r) && ls.resolved[ls.authority(r)] {

@@ -55,7 +55,8 @@ func (m *members) living() map[string]bool {
 func (m *members) exceeds(limit int) bool {
 	for _, r := range m.byName {
 		if !r.gone() {
-			if limit--; limit < 0 {
+			limit--
+			if limit < 0 {
 				return true
 			}
 		}
@@ -124,7 +125,8 @@ func (m *members) roomFor(name string, now time.Time) error {
 	if known != nil && !known.gone() || name == m.self || len(m.byName) < maxGone {
 		return nil
 	}
-	living, lately := 0, 0
+	living := 0
+	lately := 0
 	for _, r := range m.byName {
 		if !r.gone() {
 			living++
@@ -170,7 +172,8 @@ func (m *members) learnPast(past wire.Past) {
 			delete(m.past, wire.PastID(r.Node))
 		} else if m.awaits(r) {
 			g := m.past.amend(r.asGone())
-			r.state, r.removed = g.State, g.Removed
+			r.state = g.State
+			r.removed = g.Removed
 		}
 	}
 }

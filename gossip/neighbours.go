@@ -70,7 +70,8 @@ func (m *members) pollRounds() int {
 // first ring. Members that have been silent for proofAge do not count, so that the cluster does not
 // wait for a founder that hangs.
 func (m *members) isFounder(ours *localMap) bool {
-	self, silentSince := overlay.PositionOf(m.cfg.Node), m.cfg.Boot()-int64(m.proofAge())
+	self := overlay.PositionOf(m.cfg.Node)
+	silentSince := m.cfg.Boot() - int64(m.proofAge())
 	return len(m.peersWhere(func(r *member) bool {
 		return m.relayed(r) && r.takes(ours) && r.place.position[0] < self[0] && max(r.evidence.arrived, r.evidence.polled) > silentSince
 	})) < founders
@@ -139,7 +140,8 @@ func (ro *roster) reviewTopology(last topology) (next topology, unlisted bool) {
 	if len(peers) < rumor.FullMesh {
 		ro.members.large.Store(false)
 		for _, r := range ro.members.byName {
-			r.place.neighbour, r.evidence.summary = false, appliedSummary{}
+			r.place.neighbour = false
+			r.evidence.summary = appliedSummary{}
 		}
 		ro.members.announceMaps()
 		return topology{}, false
@@ -167,7 +169,8 @@ func (ro *roster) chooseNeighboursLocked() map[*member]bool {
 			candidates = append(candidates, r)
 		}
 	}
-	self, chosen := overlay.PositionOf(ro.cfg.Node), make(map[*member]bool)
+	self := overlay.PositionOf(ro.cfg.Node)
+	chosen := make(map[*member]bool)
 	choose := func(among []*member) []*member {
 		neighbours := overlay.Neighbours(self, among, func(r *member) overlay.Position { return r.place.position })
 		for _, r := range neighbours {

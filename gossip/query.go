@@ -110,11 +110,13 @@ func askEach[T any](ctx context.Context, peers []*peer, kind wire.AskKind, body 
 	answers := make([]Answer[T], len(peers))
 	fanout.Each(ctx, peers, maxAsked, func(i int, p *peer) {
 		a := &answers[i]
-		if a.Node, a.Err = p.Node, context.Cause(ctx); a.Err != nil { // Call might still dial.
+		a.Node, a.Err = p.Node, context.Cause(ctx)
+		if a.Err != nil { // Call might still dial.
 			return
 		}
 		var got []byte
-		if got, a.Err = p.rpc.Call(ctx, kind, body); a.Err == nil {
+		got, a.Err = p.rpc.Call(ctx, kind, body)
+		if a.Err == nil {
 			a.Value, a.Err = decode(got)
 		}
 	})

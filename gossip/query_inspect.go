@@ -55,7 +55,8 @@ func (c *Cluster) Views(ctx context.Context) []Answer[View] { return c.ViewsOf(c
 // ViewsOf is like Views, but asks only the named members, or all if none is named. Each view lists
 // the named members, and up to rows others. At most 64 can be named.
 func (c *Cluster) ViewsOf(ctx context.Context, rows int, nodes ...string) []Answer[View] {
-	ask, peers := wire.ViewAsk{About: nodes, Rows: max(rows, 0)}, c.roster.peers()
+	ask := wire.ViewAsk{About: nodes, Rows: max(rows, 0)}
+	peers := c.roster.peers()
 	if len(nodes) > 0 {
 		peers = slices.DeleteFunc(peers, func(p *peer) bool { return !slices.Contains(nodes, p.Node) })
 	}
@@ -95,7 +96,8 @@ type Comparison struct {
 // Compare starts a comparison of a local map with the same map on a living member. found is false
 // if the member is not alive, or if this member has no such map.
 func (c *Cluster) Compare(ctx context.Context, mapName, node string) (x *Comparison, found bool, err error) {
-	p, m := c.latestPeer(node), c.maps.find(mapName)
+	p := c.latestPeer(node)
+	m := c.maps.find(mapName)
 	if p == nil || m == nil {
 		return nil, false, nil
 	}
@@ -186,7 +188,8 @@ func (q *queries) replyBucket(ctx context.Context, p *peer, body []byte) ([]byte
 		for _, slot := range slots {
 			at := len(batch.Slots)
 			if !batch.AddSlot(s, slot, chunkBytes) {
-				chunk.Next, chunk.More = slot, true
+				chunk.Next = slot
+				chunk.More = true
 				return
 			}
 			if at < len(batch.Slots) {

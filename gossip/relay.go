@@ -154,7 +154,9 @@ func (re *relay) replySummaries(_ context.Context, _ *peer, body []byte) ([]byte
 // due. A member whose event loop stalls publishes nothing, so the evidence that it is in sync
 // expires everywhere.
 func (re *relay) summarize() {
-	now, t, self := re.cfg.Boot(), re.topology.Load(), overlay.ID(re.net.me().name)
+	now := re.cfg.Boot()
+	t := re.topology.Load()
+	self := overlay.ID(re.net.me().name)
 	held, err := re.queries.holdings(re.life.ctx)
 	if err != nil || !t.large {
 		return
@@ -163,15 +165,20 @@ func (re *relay) summarize() {
 	re.news = re.summaries.applyNew(held) || re.news
 	awaited := re.asked != 0 && !re.cfg.isOverdue(time.Duration(now-re.asked)) // A command waits for the answers.
 	if since := time.Duration(now - re.inferred); awaited || since >= t.proofAge/inferencesPerProof || re.news && since >= re.cfg.proofPeriod()/2 {
-		re.inferred, re.news = now, false
+		re.inferred = now
+		re.news = false
 		re.summaries.inferAll(self, held)
 	}
-	s, last, renewal := re.summaries.own(held, t.neighbours, now), re.published, t.proofAge/renewalsPerProof
-	urgent, served := re.summaries.urgentPart(s), re.serveRenewal(now)
+	s := re.summaries.own(held, t.neighbours, now)
+	last := re.published
+	renewal := t.proofAge / renewalsPerProof
+	urgent := re.summaries.urgentPart(s)
+	served := re.serveRenewal(now)
 	// Anybody can query the status, so this member requests a cluster-wide renewal at most once per
 	// proofPeriod.
 	if re.wanted.Load() > re.asked && time.Duration(now-re.asked) >= re.cfg.proofPeriod() {
-		re.asked, served = now, true
+		re.asked = now
+		served = true
 		re.hurry(now)
 	}
 	// The request for renewal is repeated for a while, because this summary may overtake the first

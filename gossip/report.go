@@ -41,7 +41,8 @@ func (re *reports) own() (s wire.State, all []*localMap, changes uint64) {
 	re.mu.Lock()
 	defer re.mu.Unlock()
 	re.maps.reports++
-	all, changes = re.maps.all(), re.maps.changes
+	all = re.maps.all()
+	changes = re.maps.changes
 	s = wire.State{Order: re.maps.reports, Ready: re.readiness.isReady(), Maps: make([]wire.MapState, 0, len(all)), Lacking: re.maps.lacking}
 	for _, m := range all {
 		s.Maps = append(s.Maps, wire.MapState{Map: *m.Spec(), Filled: m.filled, Room: m.room})
@@ -83,8 +84,11 @@ func (re *reports) learn(p *peer, s wire.State) {
 	if r == nil || s.Order <= r.report.order {
 		return // The member is gone, or a newer report has overtaken this one.
 	}
-	before, first := r.report.maps, !r.report.received
-	r.report.received, r.report.order, r.report.lacking = true, s.Order, s.Lacking
+	before := r.report.maps
+	first := !r.report.received
+	r.report.received = true
+	r.report.order = s.Order
+	r.report.lacking = s.Lacking
 	re.keepMapsLocked(r, s.Maps)
 	r.report.noteReceipts(s.Maps, re.cfg.Node)
 	for _, ours := range re.maps.all() {
@@ -122,7 +126,8 @@ func (re *reports) keepMapsLocked(r *member, reported []wire.MapState) {
 			}
 		}
 	}
-	r.report.foreign, r.report.maps = 0, make(map[string]wire.MapState)
+	r.report.foreign = 0
+	r.report.maps = make(map[string]wire.MapState)
 	for _, m := range reported {
 		if re.maps.find(m.Name) == nil {
 			if r.report.foreign >= room {
@@ -130,7 +135,8 @@ func (re *reports) keepMapsLocked(r *member, reported []wire.MapState) {
 			}
 			r.report.foreign++
 		}
-		m.Progress, m.Outline = crdt.Report{}, ""
+		m.Progress = crdt.Report{}
+		m.Outline = ""
 		r.report.maps[m.Name] = m
 	}
 	r.report.room = r.rooms()
@@ -147,7 +153,8 @@ func (re *reports) noteCompared(p *peer, differ []string, ours, theirs []wire.Ma
 	}
 	re.maps.noteOrigins(ours, theirs)
 	if r := re.members.of(p); r != nil {
-		r.evidence.compared, r.evidence.uncompared = re.cfg.Now(), false
+		r.evidence.compared = re.cfg.Now()
+		r.evidence.uncompared = false
 	}
 }
 
@@ -161,7 +168,8 @@ func (re *reports) trimOutlines(p *peer, ours []wire.MapState) {
 		reported = r.report.maps
 	}
 	for i := range ours {
-		m, theirs := &ours[i], reported[ours[i].Name]
+		m := &ours[i]
+		theirs := reported[ours[i].Name]
 		if theirs.OutlineID == 0 || theirs.OutlineID == m.OutlineID || !m.SameShape(theirs.Map) {
 			m.Outline = ""
 		}
@@ -190,7 +198,8 @@ func (re *reports) learnOutlines(p *peer, s wire.State) []wire.MapState {
 	if r == nil {
 		return nil
 	}
-	all, pushPull := slices.Clone(s.Maps), s.Capabilities == 0
+	all := slices.Clone(s.Maps)
+	pushPull := s.Capabilities == 0
 	for i := range all {
 		m := &all[i]
 		was, had := r.report.maps[m.Name]
@@ -274,7 +283,8 @@ func (re *reports) abridgeForAll(s wire.State, join bool) wire.State {
 	re.mu.Lock()
 	defer re.mu.Unlock()
 	for i := range s.Maps {
-		m, has := &s.Maps[i], int64(math.MaxInt64)
+		m := &s.Maps[i]
+		has := int64(math.MaxInt64)
 		for _, r := range re.members.byName {
 			if _, takes := r.report.maps[m.Name]; r.peer != nil && (takes || !r.report.received) {
 				has = min(has, r.report.receipts[m.Name])
@@ -283,7 +293,8 @@ func (re *reports) abridgeForAll(s wire.State, join bool) wire.State {
 		if has == math.MaxInt64 {
 			continue
 		}
-		if m.Progress = m.Progress.Since(has); join {
+		m.Progress = m.Progress.Since(has)
+		if join {
 			m.Progress = m.Progress.UpToFloor()
 		}
 	}

@@ -36,7 +36,8 @@ func (rs *resolver) ownAddrs() map[netip.AddrPort]bool {
 		return own
 	}
 	rs.mu.Lock()
-	addrs, advertised := rs.contacts.addrs(), rs.members.ownAddr()
+	addrs := rs.contacts.addrs()
+	advertised := rs.members.ownAddr()
 	if rs.members.large.Load() { // Each check below is a route lookup, and a seed's name can list thousands of members.
 		others := make(map[string]bool)
 		for _, p := range rs.members.peers() {
@@ -97,7 +98,8 @@ func (rs *resolver) resolve(d *seed) {
 		err = fmt.Errorf("%s has no address yet", d.host)
 		d.setAddrs(nil)
 	}
-	d.resolving, d.stale = false, err != nil
+	d.resolving = false
+	d.stale = err != nil
 	if err == nil {
 		d.setAddrs(addrs)
 		d.listing = newListing(d.text, d.addrs, rs.cfg.Now())

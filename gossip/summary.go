@@ -112,7 +112,8 @@ func (su *summaries) urgentPart(s wire.Summary) string {
 		linked = append(linked, byte(min(len(links), 1)))
 	}
 	s.State.Order, s.Roster.Clock, s.Links = 0, 0, su.overdueLinks(s)
-	s.State.Maps, s.Roster.Holdings.Maps = slices.Clone(s.State.Maps), slices.Clone(s.Roster.Holdings.Maps)
+	s.State.Maps = slices.Clone(s.State.Maps)
+	s.Roster.Holdings.Maps = slices.Clone(s.Roster.Holdings.Maps)
 	for i, m := range s.State.Maps {
 		s.State.Maps[i].Room.Waiting = min(m.Room.Waiting, 1)
 	}
@@ -182,8 +183,10 @@ func (su *summaries) applyNew(held wire.Holdings) (news bool) {
 
 // applyLocked records a summary as the member's answer to a poll at the time made.
 func (su *summaries) applyLocked(r *member, s wire.Summary, made int64) {
-	e, missing := &r.evidence, make(map[string]Missing)
-	e.summary.made, e.summary.maps = made, make(map[*localMap]summarizedMap)
+	e := &r.evidence
+	missing := make(map[string]Missing)
+	e.summary.made = made
+	e.summary.maps = make(map[*localMap]summarizedMap)
 	for i, h := range s.Roster.Holdings.Maps {
 		if m := su.maps.find(h.Name); m != nil {
 			e.summary.maps[m] = summarizedMap{h.Digest, s.Links[i]}
@@ -253,7 +256,8 @@ func (su *summaries) inferAll(self uint64, held wire.Holdings) {
 	su.mu.Unlock()
 	for m, members := range differ {
 		edges := su.edges(self, m)
-		chains, severed := overlay.Chains(self, edges), overlay.Severed(self, edges)
+		chains := overlay.Chains(self, edges)
+		severed := overlay.Severed(self, edges)
 		su.mu.Lock()
 		for _, r := range members {
 			switch at := chains[r.place.id]; {

@@ -75,8 +75,10 @@ func (x *translator) DialAddressTimeout(to memberlist.Address, timeout time.Dura
 	switch hears := x.roster.hearingOf(to.Name); {
 	case err != nil:
 	case joining != nil:
-		editor, a := x.editor, joining.(*call)
-		editor.call, editor.card = a, x.unifier.cardFor(a)
+		editor := x.editor
+		a := joining.(*call)
+		editor.call = a
+		editor.card = x.unifier.cardFor(a)
 		conn = editor.intercept(conn, hearsEqual)
 	case hears != hearsAll:
 		conn = x.editor.intercept(conn, hears)

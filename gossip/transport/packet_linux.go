@@ -52,13 +52,15 @@ func writePacket(conn *net.UDPConn, b []byte, to netip.AddrPort) error {
 	var address unsafe.Pointer
 	var size uintptr
 	if addr := to.Addr().Unmap(); addr.Is4() { // Linux accepts AF_INET on a dual-stack socket too.
-		address, size = unsafe.Pointer(&unix.RawSockaddrInet4{Family: unix.AF_INET, Port: swapPort(to.Port()), Addr: addr.As4()}), unix.SizeofSockaddrInet4
+		address = unsafe.Pointer(&unix.RawSockaddrInet4{Family: unix.AF_INET, Port: swapPort(to.Port()), Addr: addr.As4()})
+		size = unix.SizeofSockaddrInet4
 	} else {
 		zone, err := zoneIndex(addr.Zone())
 		if err != nil {
 			return err
 		}
-		address, size = unsafe.Pointer(&unix.RawSockaddrInet6{Family: unix.AF_INET6, Port: swapPort(to.Port()), Addr: addr.As16(), Scope_id: zone}), unix.SizeofSockaddrInet6
+		address = unsafe.Pointer(&unix.RawSockaddrInet6{Family: unix.AF_INET6, Port: swapPort(to.Port()), Addr: addr.As16(), Scope_id: zone})
+		size = unix.SizeofSockaddrInet6
 	}
 	raw, err := conn.SyscallConn()
 	if err != nil {

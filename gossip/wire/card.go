@@ -18,7 +18,8 @@ type Card struct {
 // Encode returns the frame. It truncates Seeds and Leads to MaxSeeds items each.
 func (c Card) Encode(sender string) []byte {
 	w := newFrame(KindCard, sender, 4, 256)
-	seeds, leads := c.Seeds[:min(len(c.Seeds), MaxSeeds)], c.Leads[:min(len(c.Leads), MaxSeeds)]
+	seeds := c.Seeds[:min(len(c.Seeds), MaxSeeds)]
+	leads := c.Leads[:min(len(c.Leads), MaxSeeds)]
 	w.array(len(seeds))
 	for _, addr := range seeds {
 		w.text(addr.String())

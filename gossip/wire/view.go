@@ -49,7 +49,8 @@ func (a ViewAsk) Select(members []MemberView) (selected []MemberView) {
 	var further []int
 	keep := make([]bool, len(members))
 	for i, m := range members {
-		if keep[i] = slices.Contains(a.About, m.Node); !keep[i] && a.Rows > 0 {
+		keep[i] = slices.Contains(a.About, m.Node)
+		if !keep[i] && a.Rows > 0 {
 			further = append(further, i)
 		}
 	}

@@ -37,13 +37,15 @@ func (c *chunk) setDiffering(parts wire.Bits) {
 // startChunk selects the next buckets, and sends the sums of their parts. A chunk is sized for
 // about two frames of fingerprints.
 func (s *session) startChunk() (Ready, error) {
-	parts, perBucket := crdt.PartsFor(s.size), max(1, s.size/crdt.Buckets)
+	parts := crdt.PartsFor(s.size)
+	perBucket := max(1, s.size/crdt.Buckets)
 	n := max(1, min(len(s.mixed), wire.MaxChunkParts/parts, wire.FramePrints*2/perBucket))
 	if !s.folded {
 		n = min(n, wire.MaxChunkBuckets)
 	}
 	s.chunk = chunk{number: s.nextChunk, buckets: s.mixed[:n], parts: parts, frames: make(map[int]bool)}
-	s.mixed, s.nextChunk = s.mixed[n:], s.nextChunk+1
+	s.mixed = s.mixed[n:]
+	s.nextChunk++
 	sums, err := s.partSums()
 	if err != nil {
 		return Ready{}, err
@@ -77,8 +79,10 @@ func (s *session) stepParts(m wire.SyncParts) (rd Ready, err error) {
 	var prints wire.Prints
 	total := 0
 	err = s.eachFingerprint(func(_ *crdt.Store, slot crdt.Slot, print uint64) {
-		if total++; total <= wire.MaxPrints { // A chunk can cover the whole store.
-			s.chunk.candidates, prints = append(s.chunk.candidates, slot), prints.Append(print)
+		total++
+		if total <= wire.MaxPrints { // A chunk can cover the whole store.
+			s.chunk.candidates = append(s.chunk.candidates, slot)
+			prints = prints.Append(print)
 		}
 	})
 	if err != nil {
@@ -113,7 +117,8 @@ func (s *session) stepPrints(m wire.SyncPrints) (Ready, error) {
 	for i := range m.Prints.Len() {
 		c.prints[m.At+i] = m.Prints.At(i)
 	}
-	if c.received += m.Prints.Len(); c.received < m.Total {
+	c.received += m.Prints.Len()
+	if c.received < m.Total {
 		return Ready{}, nil
 	}
 	return s.requestMissing()

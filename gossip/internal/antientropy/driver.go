@@ -212,7 +212,8 @@ func (p *Peer) CancelSession(m Map, cause error) {
 
 // serve starts the responder for a session of the other member, or refuses the session.
 func (p *Peer) serve(start wire.SyncStart) {
-	m, inbound := p.member.Maps.Match(start.Map), p.scheduler.Inbound
+	m := p.member.Maps.Match(start.Map)
+	inbound := p.scheduler.Inbound
 	switch {
 	case m == nil:
 		p.refuse(start.Session, "map "+start.Map.Name+" is not exchanged with this member")

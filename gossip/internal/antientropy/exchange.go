@@ -91,7 +91,8 @@ func (p *Peer) exchange(ctx context.Context, mode Mode, missed bool) error {
 	renewal := mode == Background && len(fill) == 0 && p.member.Evidence.Stale() && p.allFold(repair)
 	if mode == Background && !missed && !renewal && len(repair) > 0 {
 		var postpone bool
-		if repair, postpone, err = p.recompare(ctx); err != nil || postpone {
+		repair, postpone, err = p.recompare(ctx)
+		if err != nil || postpone {
 			return cmp.Or(err, fillErr)
 		}
 	}
@@ -199,19 +200,22 @@ func (p *Peer) syncMaps(ctx context.Context, names []string) error {
 // CompareDigests sends this member's digests, and waits for those of the other member. It returns
 // the names of the maps that differ, and whether the other member has finished joining.
 func (p *Peer) CompareDigests(ctx context.Context) (differ []string, joined bool, err error) {
-	cfg, slack := &p.scheduler.cfg, p.member.Slack
+	cfg := &p.scheduler.cfg
+	slack := p.member.Slack
 	nonce := rpc.NewNonce(cfg.Random)
 	reply := p.replies.Expect(nonce)
 	defer p.replies.Forget(nonce)
 	ours, compare := p.member.Digests.Query(ctx)
-	ours.Nonce, ours.Reply = nonce, true
+	ours.Nonce = nonce
+	ours.Reply = true
 	p.unanswered.CompareAndSwap(0, cfg.Boot())
 	byStream := p.member.Link.NeedsStreamTest()
 	sent, err := p.sendQuery(ctx, ours, byStream)
 	if err != nil {
 		return nil, false, err
 	}
-	timeout, wasLate := p.replyTimeout(), slack.Get() > slowSlack
+	timeout := p.replyTimeout()
+	wasLate := slack.Get() > slowSlack
 	select {
 	case theirs := <-reply:
 		took := time.Since(sent)
@@ -254,7 +258,8 @@ func (p *Peer) Unresponsive() bool {
 // our reply, or an unsolicited part of memberlist's push/pull. HandleState may wait for the event
 // loop and the network.
 func (p *Peer) HandleState(theirs wire.State, byPacket bool) {
-	cfg, isQuery := &p.scheduler.cfg, theirs.Reply
+	cfg := &p.scheduler.cfg
+	isQuery := theirs.Reply
 	if !isQuery && theirs.Nonce != 0 {
 		p.unanswered.Store(0)
 		duplicate := p.lastReply.Swap(theirs.Nonce) == theirs.Nonce

@@ -164,7 +164,9 @@ func (s *session) start() (Ready, error) {
 	if s.folded {
 		digests = fold(digests, foldedLength(s.size))
 	}
-	s.digests, s.folded, s.phase = unfold(digests), len(digests) < crdt.Buckets, awaitWant
+	s.digests = unfold(digests)
+	s.folded = len(digests) < crdt.Buckets
+	s.phase = awaitWant
 	return Ready{Messages: []Message{wire.SyncStart{Session: s.id, Map: s.spec, Digests: digests, Progress: progress}}}, nil
 }
 
@@ -175,8 +177,11 @@ func (s *session) stepStart(m wire.SyncStart) (Ready, error) {
 		return Ready{}, err
 	}
 	want := wire.SyncWant{Session: s.id, Empty: wire.NewBits(crdt.Buckets), Progress: progress}
-	if s.folded = len(m.Digests) < crdt.Buckets; s.folded {
-		s.digests, m.Digests, want.Size = unfold(fold(s.digests, len(m.Digests))), unfold(m.Digests), s.size
+	s.folded = len(m.Digests) < crdt.Buckets
+	if s.folded {
+		s.digests = unfold(fold(s.digests, len(m.Digests)))
+		m.Digests = unfold(m.Digests)
+		want.Size = s.size
 	}
 	want.Buckets = wire.Differing(s.digests, m.Digests)
 	for _, b := range want.Buckets.All() {
@@ -186,7 +191,8 @@ func (s *session) stepStart(m wire.SyncStart) (Ready, error) {
 			s.whole = append(s.whole, b)
 		}
 	}
-	s.theirs, s.phase = m.Progress, sending
+	s.theirs = m.Progress
+	s.phase = sending
 	return Ready{Messages: []Message{want}, More: true}, nil
 }
 
@@ -202,7 +208,9 @@ func (s *session) stepWant(m wire.SyncWant) Ready {
 			s.mixed = append(s.mixed, b)
 		}
 	}
-	s.theirs, s.size, s.phase = m.Progress, max(s.size, m.Size), sending
+	s.theirs = m.Progress
+	s.size = max(s.size, m.Size)
+	s.phase = sending
 	return Ready{More: true}
 }
 
@@ -218,7 +226,8 @@ func (s *session) stepEnd() Ready {
 // sendBuckets emits all entries of the next few buckets in s.whole. It works in steps, so that no
 // Ready holds the slots of an entire large map.
 func (s *session) sendBuckets() (Ready, error) {
-	rd, n := Ready{More: true}, min(s.bucketsPerRead(), len(s.whole))
+	rd := Ready{More: true}
+	n := min(s.bucketsPerRead(), len(s.whole))
 	err := s.read("slots of buckets", func(store *crdt.Store) {
 		for _, b := range s.whole[:n] {
 			rd.Entries = slices.AppendSeq(rd.Entries, store.BucketSlots(b))

@@ -49,7 +49,8 @@ func Severed(self uint64, edges []Edge) map[uint64]bool {
 	overdue := make(map[[2]uint64]bool)
 	for _, e := range edges {
 		if e.Overdue {
-			overdue[[2]uint64{e.A, e.B}], overdue[[2]uint64{e.B, e.A}] = true, true
+			overdue[[2]uint64{e.A, e.B}] = true
+			overdue[[2]uint64{e.B, e.A}] = true
 		}
 	}
 	if len(overdue) == 0 {

@@ -124,13 +124,15 @@ func (t *Table) Answer(ask wire.SummariesAsk, now int64) wire.Summaries {
 		have[id.Member] = id.Version
 	}
 	records, next := t.Since(ask.After)
-	answer, size := wire.Summaries{Next: next}, 0
+	answer := wire.Summaries{Next: next}
+	size := 0
 	for _, r := range records {
 		if have[r.Member] >= r.Version {
 			continue
 		}
 		answer.List = append(answer.List, wire.RelayedSummary{SummaryID: r.SummaryID, Age: time.Duration(max(now-r.Made, 0)), Body: r.Body})
-		if size += len(r.Body); size >= answerBytes {
+		size += len(r.Body)
+		if size >= answerBytes {
 			answer.Next = r.Seq
 			break
 		}

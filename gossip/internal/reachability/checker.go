@@ -186,7 +186,8 @@ func (c *Checker) HandleReport(name string, report wire.Ways) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	p := c.pathLocked(name)
-	p.report, p.reportedAt = report, time.Now()
+	p.report = report
+	p.reportedAt = time.Now()
 }
 
 // Forget drops all results about a member, and reports whether there were any. Call it when the member
@@ -223,7 +224,9 @@ func find(members []Member, name string) (Member, bool) {
 // dueLocked selects the members for one round, least recently checked first. Dead members, suspect
 // paths and healthy paths have separate quotas, so that no class starves another.
 func (c *Checker) dueLocked(members []Member) (due []Member) {
-	dead, suspect, healthy := deadPerRound, checksPerRound, checksPerRound
+	dead := deadPerRound
+	suspect := checksPerRound
+	healthy := checksPerRound
 	// In a large cluster, this member checks only its few neighbours.
 	if slices.ContainsFunc(members, func(m Member) bool { return m.Distant }) {
 		healthy = 1
@@ -253,7 +256,8 @@ func (c *Checker) dueLocked(members []Member) (due []Member) {
 func (c *Checker) startLocked(m Member, members []Member) {
 	c.notifyLocked(m, members)
 	if p := c.pathLocked(m.Name); !p.busy {
-		p.busy, p.began = true, time.Now()
+		p.busy = true
+		p.began = time.Now()
 		c.cfg.Launch(func() { c.check(p, m) })
 	}
 }
@@ -271,7 +275,8 @@ func (c *Checker) check(p *pathState, m Member) {
 	c.cfg.Launch(func() { answered <- c.answersPings(m) })
 	c.cfg.Network.CheckStream(m.Addr)
 	tcp := c.cfg.Network.Path(m.Addr)
-	packets, conclusive := false, true
+	packets := false
+	conclusive := true
 	select {
 	case packets = <-answered:
 	case <-c.ctx.Done():
@@ -291,7 +296,8 @@ func (c *Checker) check(p *pathState, m Member) {
 		// The result Mute means that the remote kernel has acknowledged all bytes and only the
 		// agent is silent, so the path works.
 		p.streams.update(tcp.Streams == transport.Pass || tcp.Streams == transport.Mute, now)
-		p.checked, p.tcp = true, tcp
+		p.checked = true
+		p.tcp = tcp
 	}
 	recovered := wasBroken && !p.broken()
 	c.mu.Unlock()

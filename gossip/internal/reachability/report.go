@@ -13,7 +13,8 @@ import (
 func (c *Checker) notifyLocked(to Member, members []Member) {
 	p := c.pathLocked(to.Name)
 	if to.Link != nil {
-		report, alsoByStream := c.reportLocked(to, members), p.packets.active()
+		report := c.reportLocked(to, members)
+		alsoByStream := p.packets.active()
 		c.cfg.Launch(func() { sendReport(to.Link, report, alsoByStream) })
 	}
 	p.notified = p.broken()
@@ -66,7 +67,9 @@ func (c *Checker) reportLifetime(members int) time.Duration {
 // Faults returns a diagnosis of each broken path, sorted by node ID. It omits paths that were not
 // checked yet.
 func (c *Checker) Faults() (faults []Diagnosis) {
-	members, callers, now := c.cfg.Members(), c.cfg.Network.Callers(), time.Now()
+	members := c.cfg.Members()
+	callers := c.cfg.Network.Callers()
+	now := time.Now()
 	for _, m := range members {
 		if !m.Stopped {
 			continue
@@ -107,7 +110,8 @@ func (c *Checker) Faults() (faults []Diagnosis) {
 			e.reachedBy = c.reachedByLocked(m, p.packets.since, reporters)
 		}
 		if d := e.diagnose(); d.Fault != NoFault {
-			d.Node, d.Addr = m.Node, m.Addr
+			d.Node = m.Node
+			d.Addr = m.Addr
 			faults = append(faults, d)
 		}
 	}

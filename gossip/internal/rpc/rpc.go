@@ -135,7 +135,8 @@ func (p *Peer[L]) call(ctx context.Context, kind wire.AskKind, send func(ctx con
 	}
 	answer := p.pending.Expect(nonce)
 	defer p.pending.Forget(nonce)
-	returned, sent := make(chan struct{}), make(chan error, 1)
+	returned := make(chan struct{})
+	sent := make(chan error, 1)
 	defer close(returned)
 	// A dial can outlast the call. The sending goroutine keeps the token, so that hanging dials do
 	// not pile up.

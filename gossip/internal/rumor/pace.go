@@ -58,7 +58,8 @@ type ackDelay struct {
 func (d *ackDelay) observe(took time.Duration, now time.Time) {
 	d.mean += (took - d.mean) / 4
 	if took >= d.recentPeak(now) {
-		d.peak, d.peakAt = took, now
+		d.peak = took
+		d.peakAt = now
 	}
 }
 

@@ -73,7 +73,8 @@ func receivers(members []Member) []Member {
 
 // NewRoute computes the route of a map from the members that replicate the map.
 func NewRoute(self Member, others []Member) *Route {
-	zones, relays := make(map[string][]Member), make(map[string][]Member)
+	zones := make(map[string][]Member)
+	relays := make(map[string][]Member)
 	for _, m := range others {
 		zones[m.Zone] = append(zones[m.Zone], m)
 		if m.Forwards && m.Zone != self.Zone {
@@ -113,12 +114,14 @@ func NewRoute(self Member, others []Member) *Route {
 // member that sent the entries, or empty for local changes. Only the store's event loop may call
 // Spread. It never blocks, and copies slots.
 func (r *Route) Spread(m Map, slots []crdt.Slot, from string) {
-	lane, hops := laneLocal, r.local
+	lane := laneLocal
+	hops := r.local
 	if from != "" {
 		if r.meshed[from] {
 			return
 		}
-		lane, hops = laneForwarded, r.forwarded
+		lane = laneForwarded
+		hops = r.forwarded
 	}
 	immediate := from == "" && len(hops) <= maxImmediate
 	for _, h := range hops {

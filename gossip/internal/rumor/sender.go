@@ -145,7 +145,8 @@ func (s *Sender) flushAndExpire() {
 	s.moves.Add(1)
 	defer s.moves.Add(1)
 	largest := s.flush()
-	now, rtt := time.Now(), s.to.Link.RTT()
+	now := time.Now()
+	rtt := s.to.Link.RTT()
 	mean, timeout := s.flights.delays(rtt, now)
 	delay := Coalesce
 	switch pace := pace(s.pace.Load()); {
@@ -215,7 +216,8 @@ func (s *Sender) flush() (largest int) {
 			break
 		}
 		if size, ok := s.sendFrame(batch, lane, queue, count, resend); ok {
-			largest, backoff = max(largest, size), minBackoff
+			largest = max(largest, size)
+			backoff = minBackoff
 			continue
 		}
 		// A send usually fails because the member has died, which failure detection will soon notice.
@@ -237,7 +239,8 @@ func (s *Sender) flush() (largest int) {
 func (s *Sender) sendFrame(batch *wire.BatchWriter, lane int, queue queueID, count int, resend bool) (size int, ok bool) {
 	m := queue.Map
 	packet := !resend && s.mayUsePacket(m, count)
-	limit, reserved := FrameBytes, int64(0)
+	limit := FrameBytes
+	reserved := int64(0)
 	if packet {
 		limit = s.to.Link.PacketCapacity()
 	} else {

@@ -29,7 +29,8 @@ func AlivePacket(list *memberlist.Memberlist, cluster string, keys *Keyring) ([]
 	if !field.IsValid() || field.Type() != reflect.TypeFor[atomic.Uint32]() {
 		return nil, false
 	}
-	incarnation, n := (*atomic.Uint32)(field.Addr().UnsafePointer()), list.LocalNode()
+	incarnation := (*atomic.Uint32)(field.Addr().UnsafePointer())
+	n := list.LocalNode()
 	body, _ := msgpack.Marshal(&aliveMessage{ // Strings, numbers and bytes always encode.
 		Addr: n.Addr, Incarnation: incarnation.Load(), Meta: n.Meta, Node: n.Name, Port: n.Port,
 		Vsn: []byte{n.PMin, n.PMax, n.PCur, n.DMin, n.DMax, n.DCur},

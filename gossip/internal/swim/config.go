@@ -29,10 +29,12 @@ const (
 // is nil without encryption.
 func Config(cluster string, keys *Keyring) *memberlist.Config {
 	ml := memberlist.DefaultLANConfig()
-	ml.Label, ml.ProtocolVersion = cluster, Protocol
+	ml.Label = cluster
+	ml.ProtocolVersion = Protocol
 	ml.TCPTimeout = StreamTimeout
 	ml.EnableCompression = false // Compression costs more than it saves on small binary entries.
-	ml.ProbeInterval, ml.ProbeTimeout = ProbeInterval, ProbeTimeout
+	ml.ProbeInterval = ProbeInterval
+	ml.ProbeTimeout = ProbeTimeout
 	ml.RetransmitMult = retransmitMult
 	// Pings also carry membership updates, and package gossip sends extra pings while updates are
 	// pending. So the gossip timer can be slow, and an idle host seldom wakes up.
@@ -56,7 +58,8 @@ func Config(cluster string, keys *Keyring) *memberlist.Config {
 // EventDelegate: memberlist then holds the lock under which it reads the setting (state.go,
 // suspectNode).
 func SetSuspicion(ml *memberlist.Config, large bool) {
-	if ml.SuspicionMult = suspicionMult; large {
+	ml.SuspicionMult = suspicionMult
+	if large {
 		ml.SuspicionMult = largeSuspicionMult
 	}
 }

@@ -43,12 +43,14 @@ func ParseLine(line string) (e Event) {
 			e.Suspect = name
 		}
 	}
-	if e.Refuted = strings.HasPrefix(line, "[WARN] memberlist: Refuting a "); e.Refuted {
+	e.Refuted = strings.HasPrefix(line, "[WARN] memberlist: Refuting a ")
+	if e.Refuted {
 		_, accuser, _ := strings.Cut(line, "(from: ")
 		e.Accuser = strings.TrimSuffix(accuser, ")")
 	}
 	if _, from, named := strings.Cut(line, "from="); named && refusalIn(line) != NotRefused {
-		e.Refusal, e.From = refusalIn(line), from
+		e.Refusal = refusalIn(line)
+		e.From = from
 		if host, _, err := net.SplitHostPort(from); err == nil {
 			e.From = host
 		}

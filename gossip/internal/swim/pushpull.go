@@ -91,7 +91,8 @@ func readPushPull(r byteReader, maxMembers int) (m PushPull, err error) {
 	if h.Nodes < 0 || h.Nodes > maxMembers || h.UserStateLen < 0 || h.UserStateLen > maxPushPull {
 		return m, fmt.Errorf("%w: push/pull of %d members and %d bytes", errLongList, h.Nodes, h.UserStateLen)
 	}
-	m.Join, m.Card = h.Join, h.Card
+	m.Join = h.Join
+	m.Card = h.Card
 	for range h.Nodes {
 		var member Member
 		if err := d.Decode(&member); err != nil {
@@ -152,12 +153,14 @@ func (s *Stream) open() io.Reader {
 		list, err = readPushPull(r, s.MaxMembers)
 	case len(head) == 1 && head[0] == encryptByte && s.Keys != nil:
 		head, _ = r.Peek(streamHeader + 1 + nonceBytes + 1)
-		if cipher = s.Keys.pushPullCipher(head, s.Cluster); cipher == nil {
+		cipher = s.Keys.pushPullCipher(head, s.Cluster)
+		if cipher == nil {
 			return r.replay(r.read)
 		}
 		if err = r.consume(streamHeader + int(binary.BigEndian.Uint32(head[1:]))); err == nil {
 			var plain []byte
-			if plain, err = cipher.decrypt(r.read[label:]); err == nil {
+			plain, err = cipher.decrypt(r.read[label:])
+			if err == nil {
 				list, err = readPushPull(bytes.NewReader(plain[1:]), s.MaxMembers)
 			}
 		}
@@ -183,9 +186,11 @@ func (s *Stream) Write(b []byte) (int, error) {
 	if !s.Editor.EditsOutbound() {
 		return s.Conn.Write(b)
 	}
-	message, cipher := b, (*streamCipher)(nil)
+	message := b
+	var cipher *streamCipher
 	if len(b) > 0 && b[0] == encryptByte && s.Keys != nil {
-		if cipher = s.Keys.pushPullCipher(b, s.Cluster); cipher != nil {
+		cipher = s.Keys.pushPullCipher(b, s.Cluster)
+		if cipher != nil {
 			if plain, err := cipher.decrypt(b); err == nil {
 				message = plain
 			}

@@ -39,7 +39,8 @@ func record(r io.Reader) *recorder {
 // skipLabel consumes memberlist's label at the start of a stream, and returns the label's length.
 func (r *recorder) skipLabel() int {
 	if head, _ := r.Peek(1); len(head) == 1 && head[0] == labelByte {
-		if head, _ = r.Peek(2); len(head) == 2 {
+		head, _ = r.Peek(2)
+		if len(head) == 2 {
 			_ = r.consume(2 + int(head[1])) // The next read repeats any error.
 		}
 	}
@@ -52,7 +53,8 @@ func (r *recorder) consume(n int) error {
 	for end := len(r.read) + n; len(r.read) < end; {
 		r.read = slices.Grow(r.read, min(end-len(r.read), r.Size()))
 		got, err := r.Reader.Read(r.read[len(r.read):min(end, cap(r.read))])
-		if r.read = r.read[:len(r.read)+got]; err != nil && len(r.read) < end {
+		r.read = r.read[:len(r.read)+got]
+		if err != nil && len(r.read) < end {
 			return err
 		}
 	}
