@@ -81,11 +81,13 @@ func (h *Host) CPUs() CPUs {
 		c.Online = min(max(countCPUs(string(list)), 1), possible)
 	}
 	var thread pinnedThread
-	if c.Err = thread.lock(); c.Err != nil {
+	c.Err = thread.lock()
+	if c.Err != nil {
 		return c
 	}
 	defer thread.release()
-	if c.Err = thread.stay(); c.Err == nil {
+	c.Err = thread.stay()
+	if c.Err == nil {
 		c.Reachable = thread.allowed.Count()
 		c.Online = max(c.Online, c.Reachable)
 	}

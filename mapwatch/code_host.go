@@ -59,7 +59,8 @@ func readProgram(id ebpf.ProgramID, of []uint32) (*loadedProgram, error) {
 	if err := bpfObjectInfo(program.FD(), &size); err != nil {
 		return nil, err
 	}
-	ids, p := make([]uint32, size.maps), loadedProgram{uses: make(map[uint32]code.Map)}
+	ids := make([]uint32, size.maps)
+	p := loadedProgram{uses: make(map[uint32]code.Map)}
 	p.programInfo = programInfo{maps: size.maps, mapIDs: unsafe.Pointer(unsafe.SliceData(ids))}
 	if err := bpfObjectInfo(program.FD(), &p.programInfo); err != nil {
 		return nil, err
@@ -69,7 +70,8 @@ func readProgram(id ebpf.ProgramID, of []uint32) (*loadedProgram, error) {
 		return nil, nil
 	}
 	for _, id := range ids {
-		if p.uses[id], err = codeMap(id); err != nil {
+		p.uses[id], err = codeMap(id)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -100,10 +102,12 @@ func (h *Host) Uses(ctx context.Context, maps []uint32) ([]code.Use, error) {
 		h.codes.loaded = make(map[ebpf.ProgramID]readCode)
 	}
 	var all code.Reader
-	alike, loaded := make(map[string]*code.Reader), make(map[ebpf.ProgramID]readCode)
+	alike := make(map[string]*code.Reader)
+	loaded := make(map[ebpf.ProgramID]readCode)
 	for id := ebpf.ProgramID(0); ; {
 		var err error
-		if id, err = ebpf.ProgramGetNextID(id); errors.Is(err, fs.ErrNotExist) {
+		id, err = ebpf.ProgramGetNextID(id)
+		if errors.Is(err, fs.ErrNotExist) {
 			h.codes.loaded = loaded // forget those that have ended
 			return all.Uses(), nil
 		} else if err != nil {
@@ -111,7 +115,8 @@ func (h *Host) Uses(ctx context.Context, maps []uint32) ([]code.Use, error) {
 		}
 		p, known := h.codes.loaded[id]
 		if !known {
-			if p, err = h.codes.read(ctx, id, maps, alike); errors.Is(err, fs.ErrNotExist) { // it has just ended
+			p, err = h.codes.read(ctx, id, maps, alike)
+			if errors.Is(err, fs.ErrNotExist) { // it has just ended
 				continue
 			} else if err != nil {
 				return nil, fmt.Errorf("read program %d: %w", id, err)
@@ -151,7 +156,8 @@ func (r *codeReader) read(ctx context.Context, id ebpf.ProgramID, of []uint32, a
 	same := fmt.Sprint(p.tag, p.uses)
 	if alike[same] == nil {
 		if r.facts == nil {
-			if r.facts, err = readCodeFacts(); err != nil {
+			r.facts, err = readCodeFacts()
+			if err != nil {
 				return readCode{}, err
 			}
 		}
@@ -207,7 +213,8 @@ func readCodeFacts() (*codeFacts, error) {
 // findInterfaces finds out how programs get the index of an interface, and a packet's metadata.
 // Without the kernel's types, it finds nothing.
 func (f *codeFacts) findInterfaces() {
-	f.pointers, f.interfaces = make(map[code.Pointer]string), make(map[code.Pointer]bool)
+	f.pointers = make(map[code.Pointer]string)
+	f.interfaces = make(map[code.Pointer]bool)
 	kernel, err := sys.BTFCache().Kernel()
 	if err != nil {
 		return
@@ -281,14 +288,18 @@ func codeMap(id uint32) (code.Map, error) {
 			m.Constants = constantsIn(fd, m.ValueBytes)
 		}
 	case ebpf.PerCPUArray:
-		m.PerCPU, m.Slots = true, int(info.maxEntries)
+		m.PerCPU = true
+		m.Slots = int(info.maxEntries)
 	case ebpf.PerCPUHash, ebpf.LRUCPUHash:
 		m.PerCPU = true
 	case ebpf.ArrayOfMaps, ebpf.HashOfMaps:
-		m.Outer, m.KeyBytes, m.ValueBytes = true, 0, 0
+		m.Outer = true
+		m.KeyBytes = 0
+		m.ValueBytes = 0
 		if inner, err := innerIDs(Target{ID: id}); err == nil && len(inner) > 0 {
 			if first, err := codeMap(inner[0]); err == nil {
-				m.KeyBytes, m.ValueBytes = first.KeyBytes, first.ValueBytes
+				m.KeyBytes = first.KeyBytes
+				m.ValueBytes = first.ValueBytes
 			}
 		}
 	}

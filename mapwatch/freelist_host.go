@@ -87,7 +87,8 @@ func (l *hostFreeList) call(verb string, command uintptr, value []byte) error {
 	}
 	var err error
 	for tries := range busyTries + 1 {
-		if err = sys.Element(command, l.m.m.FD(), nil, value, 0); !transient(err) {
+		err = sys.Element(command, l.m.m.FD(), nil, value, 0)
+		if !transient(err) {
 			break
 		}
 		pauseBusy(tries)

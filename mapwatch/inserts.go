@@ -72,16 +72,20 @@ func (r *inserts) Scan(ctx context.Context, fn func(keys, values []byte, n int) 
 // are more than limit, complete is false, and keys is useless.
 func (r *inserts) search(ctx context.Context, limit int) (keys []byte, complete bool, err error) {
 	complete = true
-	marks, keyBytes := r.marks, r.m.shape.KeyBytes
+	marks := r.marks
+	keyBytes := r.m.shape.KeyBytes
 	err = r.m.ScanMemory(ctx, func(p Page) error {
 		for i := range p.Len() {
 			element := p.Element(i)
 			if now := markOf(element, p.LinkAt, p.KeyAt, keyBytes); now != marks[i] {
-				marks[i], keys = now, append(keys, element[p.KeyAt:][:keyBytes]...)
+				marks[i] = now
+				keys = append(keys, element[p.KeyAt:][:keyBytes]...)
 			}
 		}
-		if marks = marks[p.Len():]; len(keys) > limit*keyBytes {
-			keys, complete = keys[:0], false
+		marks = marks[p.Len():]
+		if len(keys) > limit*keyBytes {
+			keys = keys[:0]
+			complete = false
 		}
 		return nil
 	})

@@ -108,7 +108,8 @@ func (r *sliceReader) loadLocked() error {
 	if err := spec.LoadAndAssign(&r.objects, sys.LoadOptions(sys.BTFCache(), nil)); err != nil {
 		return err
 	}
-	if r.memory, err = r.objects.Shared.Memory(); err != nil {
+	r.memory, err = r.objects.Shared.Memory()
+	if err != nil {
 		return fmt.Errorf("share memory with the program: %w", err)
 	}
 	for _, mapType := range []ebpf.MapType{ebpf.Hash, ebpf.LRUHash, ebpf.PerCPUHash, ebpf.LRUCPUHash} {
@@ -149,7 +150,8 @@ func (r *sliceReader) selfTestLocked(mapType ebpf.MapType) error {
 		}
 		for i := range page.Len() {
 			if bytes.HasPrefix(page.Element(i)[page.KeyAt:], key) {
-				if page, err = r.readLocked(table, first+i, 1, buffer); err == nil && !page.firstInUse {
+				page, err = r.readLocked(table, first+i, 1, buffer)
+				if err == nil && !page.firstInUse {
 					err = errElementsUnreadable
 				}
 				return err
@@ -180,5 +182,6 @@ func (r *sliceReader) close() {
 func (r *sliceReader) closeLocked() {
 	r.refused.Store(true)
 	r.objects.Close()
-	r.objects, r.memory = insertsObjects{}, nil
+	r.objects = insertsObjects{}
+	r.memory = nil
 }

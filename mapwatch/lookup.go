@@ -34,14 +34,16 @@ func (m *hostMap) LookupAll(n int, key func(i int) []byte) (values [][]byte) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	values = make([][]byte, n)
-	size, valueAt := m.shape.ValueBytes, lookupHeadBytes+roundUp(m.shape.KeyBytes)
+	size := m.shape.ValueBytes
+	valueAt := lookupHeadBytes + roundUp(m.shape.KeyBytes)
 	var memory []byte
 	for first := 0; first < n; first += operationsAtOnce {
 		some := min(n-first, operationsAtOnce)
 		clear(o.op)
 		for i := range some {
 			k := key(first + i)
-			if copy(o.op[lookupHeadBytes:], k); len(k) != m.shape.KeyBytes || o.put(i) != nil {
+			copy(o.op[lookupHeadBytes:], k)
+			if len(k) != m.shape.KeyBytes || o.put(i) != nil {
 				return nil
 			}
 		}

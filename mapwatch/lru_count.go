@@ -44,7 +44,8 @@ func openListCounter(cpus int) (*listCounter, error) {
 	if err := spec.LoadAndAssign(&c.objects, sys.LoadOptions(sys.BTFCache(), nil)); err != nil {
 		return nil, err
 	}
-	if c.memory, err = c.objects.Counts.Memory(); err != nil {
+	c.memory, err = c.objects.Counts.Memory()
+	if err != nil {
 		c.objects.Close()
 		return nil, fmt.Errorf("share memory with the program: %w", err)
 	}

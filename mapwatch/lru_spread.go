@@ -76,7 +76,8 @@ func (s *spreader) emptiest() (cpu, updates int, found bool) {
 	if most := s.free[best]; s.free[cpu] < max(most-most/8, evictedAtOnce) { // else no migration is worth its time
 		cpu = best
 	}
-	if updates = s.free[cpu]; updates > shortStep {
+	updates = s.free[cpu]
+	if updates > shortStep {
 		return cpu, updates / 4, true
 	}
 	return cpu, updates, updates >= evictedAtOnce
@@ -84,13 +85,15 @@ func (s *spreader) emptiest() (cpu, updates int, found bool) {
 
 // count sets free, to 0 for CPUs that are not allowed, and returns the CPU that the thread runs on.
 func (s *spreader) count() (current int, counted bool) {
-	counter, share := s.m.host.writer.lists, s.m.shape.ListEntries
+	counter := s.m.host.writer.lists
+	share := s.m.shape.ListEntries
 	if counter == nil {
 		return 0, false
 	}
 	current, err := counter.count(s.m)
 	for cpu := 0; cpu < len(s.free) && err == nil; cpu++ {
-		if s.free[cpu] = 0; !s.thread.allowed.IsSet(cpu) {
+		s.free[cpu] = 0
+		if !s.thread.allowed.IsSet(cpu) {
 			continue
 		}
 		if counter.elements(cpu) == unknownCount && s.thread.moveTo(cpu) == nil { // the program must run there once
@@ -106,7 +109,8 @@ func (s *spreader) takeTurn(n int) (cpu, updates int) {
 	if s.left == 0 || !s.thread.allowed.IsSet(s.turn) {
 		s.left = min(max(s.m.shape.ListEntries/turnsPerList, 1), longestTurn)
 		for range s.free {
-			if s.turn = (s.turn + 1) % len(s.free); s.thread.allowed.IsSet(s.turn) {
+			s.turn = (s.turn + 1) % len(s.free)
+			if s.thread.allowed.IsSet(s.turn) {
 				break
 			}
 		}

@@ -42,9 +42,12 @@ func openOperations(m *hostMap, spec *ebpf.CollectionSpec, program string, opByt
 	spec = sys.CopySettings(spec)
 	spec.Programs = map[string]*ebpf.ProgramSpec{program: spec.Programs[program]}
 	ops, target := spec.Maps[inplaceMapOps], spec.Maps[inplaceMapTarget]
-	ops.ValueSize, ops.MaxEntries = uint32(opBytes), uint32(max(operationsAtOnce, s.CPUs))
+	ops.ValueSize = uint32(opBytes)
+	ops.MaxEntries = uint32(max(operationsAtOnce, s.CPUs))
 	target.Type, target.Flags = m.m.Type(), m.m.Flags()
-	target.KeySize, target.ValueSize, target.MaxEntries = uint32(s.KeyBytes), uint32(s.ValueBytes), uint32(s.MaxEntries)
+	target.KeySize = uint32(s.KeyBytes)
+	target.ValueSize = uint32(s.ValueBytes)
+	target.MaxEntries = uint32(s.MaxEntries)
 	replacements := map[string]*ebpf.Map{inplaceMapTarget: m.m}
 	maps.Copy(replacements, more)
 	c, err := ebpf.NewCollectionWithOptions(spec, ebpf.CollectionOptions{MapReplacements: replacements})
@@ -91,7 +94,8 @@ func (o *operations) run(n int) error {
 // counterPlaces returns the offsets and sizes of counters, as the programs take them.
 func counterPlaces(counters []Counter) (at, bytes [CountersLimit]uint32) {
 	for i, c := range counters {
-		at[i], bytes[i] = uint32(c.At), uint32(c.Bytes)
+		at[i] = uint32(c.At)
+		bytes[i] = uint32(c.Bytes)
 	}
 	return at, bytes
 }

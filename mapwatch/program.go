@@ -35,7 +35,8 @@ func (h *Host) MapsOf(program string) (targets []string, err error) {
 	var ids []ebpf.MapID
 	found := false
 	for id := ebpf.ProgramID(0); ; {
-		if id, err = ebpf.ProgramGetNextID(id); errors.Is(err, fs.ErrNotExist) {
+		id, err = ebpf.ProgramGetNextID(id)
+		if errors.Is(err, fs.ErrNotExist) {
 			break
 		} else if err != nil {
 			return fail(err)

@@ -69,7 +69,8 @@ func (l *useLister) read() (records []byte, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.iterator == nil {
-		if l.iterator, err = attachUseIterator(); err != nil {
+		l.iterator, err = attachUseIterator()
+		if err != nil {
 			return nil, err
 		}
 	}

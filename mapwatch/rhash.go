@@ -26,9 +26,11 @@ const rhashRestarts = 100
 // So each call begins at the last key that was passed and is still there. Only if
 // nothing follows that key, the scan has ended.
 func (m *hostMap) scanRHash(ctx context.Context, fn func(keys, values []byte, n int) error) error {
-	keyBytes, valueBytes := m.shape.KeyBytes, m.shape.ValueBytes
+	keyBytes := m.shape.KeyBytes
+	valueBytes := m.shape.ValueBytes
 	size := m.chunkSize() + 1 // the first one of a call was passed before
-	keys, values := make([]byte, size*keyBytes), make([]byte, size*valueBytes)
+	keys := make([]byte, size*keyBytes)
+	values := make([]byte, size*valueBytes)
 	out := make([]byte, max(4, keyBytes)) // the next key, which can be gone when it is needed
 	var passed []byte                     // the keys of the latest part, as far as they may still be there
 	for restarts, tries := 0, 0; ; {
@@ -51,10 +53,12 @@ func (m *hostMap) scanRHash(ctx context.Context, fn func(keys, values []byte, n 
 		case ended && n == known:
 			return nil
 		case in != nil && (ended || errors.Is(err, unix.EAGAIN)): // it was deleted
-			if passed = passed[:len(passed)-keyBytes]; len(passed) > 0 {
+			passed = passed[:len(passed)-keyBytes]
+			if len(passed) > 0 {
 				continue
 			}
-			if restarts++; restarts == rhashRestarts {
+			restarts++
+			if restarts == rhashRestarts {
 				return m.explainLocking("scan", errUnstable)
 			}
 		case err == nil: // the kernel had other work

@@ -48,7 +48,10 @@ var scanChunks = sync.Pool{New: func() any { return new(scanChunk) }}
 // newChunk returns an empty chunk. Call release after its last use.
 func newChunk(s Shape, size int) *scanChunk {
 	c := scanChunks.Get().(*scanChunk)
-	c.keyBytes, c.valueBytes, c.n, c.size = s.KeyBytes, s.ElementBytes(), 0, size
+	c.keyBytes = s.KeyBytes
+	c.valueBytes = s.ElementBytes()
+	c.n = 0
+	c.size = size
 	return c
 }
 
@@ -68,7 +71,8 @@ func (c *scanChunk) reserve(n int, fn func(keys, values []byte, n int) error) (k
 // pass passes the elements to fn, if there are any, and empties the chunk.
 func (c *scanChunk) pass(fn func(keys, values []byte, n int) error) error {
 	n := c.n
-	if c.n = 0; n == 0 {
+	c.n = 0
+	if n == 0 {
 		return nil
 	}
 	return fn(c.keys[:n*c.keyBytes], c.values[:n*c.valueBytes], n)

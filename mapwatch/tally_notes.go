@@ -160,7 +160,8 @@ func (c *hostTally) reviseNotes() error {
 	if err != nil {
 		return notesError(filepath.Dir(p.path), err)
 	}
-	p.copies, p.voided = false, 0
+	p.copies = false
+	p.voided = 0
 	for _, path := range p.others {
 		if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return notesError(filepath.Dir(path), err)
@@ -197,7 +198,8 @@ func (c *hostTally) copyNotes(from *ebpf.Map, places []string) error {
 	// While a map had none of these counters, nobody has forgotten the notes of deleted elements.
 	prunes := slices.Max(columns) < 0
 	to, keyBytes, noteBytes := c.collection.Maps[tallyMapTally], c.m.shape.KeyBytes, int(from.ValueSize())
-	keys, notes := make([]byte, batch*keyBytes), make([]byte, batch*noteBytes)
+	keys := make([]byte, batch*keyBytes)
+	notes := make([]byte, batch*noteBytes)
 	element := make([]byte, c.m.shape.ElementBytes())
 	var cursor, newKeys, newNotes []byte
 	for last := false; !last; {
@@ -208,7 +210,8 @@ func (c *hostTally) copyNotes(from *ebpf.Map, places []string) error {
 			return err
 		}
 		cursor = next
-		newKeys, newNotes = newKeys[:0], newNotes[:0]
+		newKeys = newKeys[:0]
+		newNotes = newNotes[:0]
 		for i := range n {
 			key := keys[i*keyBytes:][:keyBytes]
 			if prunes && errors.Is(c.m.read(key, element), unix.ENOENT) {

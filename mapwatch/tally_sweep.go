@@ -46,7 +46,8 @@ type notesSweeper struct {
 func (s *notesSweeper) hold(dir string, id uint32) (release func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.open = append(s.open, id); !slices.Contains(s.dirs, dir) {
+	s.open = append(s.open, id)
+	if !slices.Contains(s.dirs, dir) {
 		s.dirs = append(s.dirs, dir)
 	}
 	s.sweepLocked(firstSweepPause)
@@ -131,7 +132,8 @@ func (s *notesSweeper) iterateLocked() ([]uint32, error) {
 			return nil, fmt.Errorf("load the iterator: %w", err)
 		}
 		defer objects.Close()
-		if s.iterator, err = link.AttachIter(link.IterOptions{Program: objects.ListMapIds}); err != nil {
+		s.iterator, err = link.AttachIter(link.IterOptions{Program: objects.ListMapIds})
+		if err != nil {
 			return nil, fmt.Errorf("attach the iterator: %w", err)
 		}
 	}
@@ -152,7 +154,8 @@ func (s *notesSweeper) iterateLocked() ([]uint32, error) {
 func (s *notesSweeper) close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.closed = true; s.timer != nil {
+	s.closed = true
+	if s.timer != nil {
 		s.timer.Stop()
 	}
 	if s.iterator != nil {

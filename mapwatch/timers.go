@@ -77,13 +77,15 @@ func openTimers(m *hostMap, idle time.Duration, value layout.Layout) (*hostTimer
 	if err != nil {
 		return nil, err
 	}
-	spec.Maps[timersMapNotes].KeySize, spec.Maps[timersMapNotes].MaxEntries = uint32(s.KeyBytes), uint32(s.MaxEntries)
+	spec.Maps[timersMapNotes].KeySize = uint32(s.KeyBytes)
+	spec.Maps[timersMapNotes].MaxEntries = uint32(s.MaxEntries)
 	ops, err := openOperations(m, spec, timersProgSetTimer, 8+roundUp(s.KeyBytes), nil)
 	if err != nil {
 		return nil, explainNoInPlace(s, value, err)
 	}
 	t := &hostTimers{operations: ops}
-	if t.armed, err = openArmed(m, timerAt); err != nil && s.Evicts() {
+	t.armed, err = openArmed(m, timerAt)
+	if err != nil && s.Evicts() {
 		m.host.warn("cannot read timers without marking their elements as used, so a full LRU map evicts live connections before the idle entries of other hosts; "+
 			"use a kernel with BTF and no lockdown, or a map that never fills", "map", s.Target, "error", err)
 	}
@@ -137,7 +139,8 @@ func (t *hostTimers) command(c timerCommand, keys [][]byte, ran func(i int)) err
 			if err == unix.ENOMEM && t.armed != nil {
 				t.armed.refused.Store(true)
 			}
-			if refused = cmp.Or(err, refused); running && ran != nil {
+			refused = cmp.Or(err, refused)
+			if running && ran != nil {
 				ran(from + i)
 			}
 		}
@@ -166,7 +169,8 @@ func (t *hostTimers) result(index int) (ran bool, err error) {
 	if err := t.get(index, t.op[:8]); err != nil {
 		return false, err
 	}
-	done, ran := t.op[0] != 0, t.op[2] != 0
+	done := t.op[0] != 0
+	ran = t.op[2] != 0
 	switch err := unix.Errno(-int32(binary.NativeEndian.Uint32(t.op[4:]))); {
 	case !done:
 		return false, unix.EINTR

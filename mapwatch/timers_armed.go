@@ -41,7 +41,8 @@ func openArmed(m *hostMap, timerAt int) (*armedList, error) {
 	if err != nil {
 		return nil, err
 	}
-	s, target := m.shape, spec.Maps[armedMapTarget]
+	s := m.shape
+	target := spec.Maps[armedMapTarget]
 	err = errors.Join(
 		sys.SetVariable(spec, armedVarKeyBytes, uint32(s.KeyBytes)),
 		sys.SetVariable(spec, armedVarTimerAt, uint32(timerAt)),
@@ -51,12 +52,15 @@ func openArmed(m *hostMap, timerAt int) (*armedList, error) {
 	}
 	spec.Maps[armedMapHashes].MaxEntries = uint32(s.MaxEntries)
 	target.Type, target.Flags = m.m.Type(), m.m.Flags()
-	target.KeySize, target.ValueSize, target.MaxEntries = uint32(s.KeyBytes), uint32(s.ValueBytes), uint32(s.MaxEntries)
+	target.KeySize = uint32(s.KeyBytes)
+	target.ValueSize = uint32(s.ValueBytes)
+	target.MaxEntries = uint32(s.MaxEntries)
 	l := &armedList{missing: uint32(s.MaxEntries)}
 	if err := spec.LoadAndAssign(&l.objects, sys.LoadOptions(sys.BTFCache(), map[string]*ebpf.Map{armedMapTarget: m.m})); err != nil {
 		return nil, err
 	}
-	if l.memory, err = l.objects.Hashes.Memory(); err != nil {
+	l.memory, err = l.objects.Hashes.Memory()
+	if err != nil {
 		l.objects.Close()
 		return nil, fmt.Errorf("share memory with the program: %w", err)
 	}
@@ -102,7 +106,8 @@ func (l *armedList) read() ([]uint64, error) {
 	if err != nil || listed == 0 {
 		return nil, err
 	}
-	hashes, list := make([]uint64, listed), make([]byte, 8*int(listed))
+	hashes := make([]uint64, listed)
+	list := make([]byte, 8*int(listed))
 	if _, err := l.memory.ReadAt(list, 0); err != nil {
 		return nil, err
 	}

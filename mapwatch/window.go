@@ -103,11 +103,13 @@ func (w *hostWindow) addOrRead(ops []WindowOp) error {
 	for i := range ops {
 		op := &ops[i]
 		if slices.ContainsFunc(op.Add, func(n uint64) bool { return n != 0 }) {
-			adding, at = append(adding, *op), append(at, i)
+			adding = append(adding, *op)
+			at = append(at, i)
 			continue
 		}
 		if !bytes.Equal(key, op.Key) { // the operations for the CPUs of one element follow each other
-			if key, missing = op.Key, w.m.read(op.Key, value); missing != nil && !errors.Is(missing, unix.ENOENT) {
+			key, missing = op.Key, w.m.read(op.Key, value)
+			if missing != nil && !errors.Is(missing, unix.ENOENT) {
 				return w.m.explain("count in", missing)
 			}
 		}
@@ -165,7 +167,8 @@ func (w *hostWindow) add(ops []WindowOp) error {
 		case windowAbsent:
 			op.Err = w.errAbsent(op.Key)
 		case windowDone:
-			op.Err, op.Since = nil, binary.NativeEndian.Uint64(w.op[8:])
+			op.Err = nil
+			op.Since = binary.NativeEndian.Uint64(w.op[8:])
 			for j := range op.Counts {
 				op.Counts[j] = binary.NativeEndian.Uint64(w.op[w.numbers+16*j+8:])
 			}

@@ -96,7 +96,8 @@ func PooledBatch(changes []Change, recycle func()) Batch {
 // batches are released before the next Watch begins.
 func (b *Batch) Release() {
 	if recycle := b.recycle; recycle != nil {
-		b.Changes, b.recycle = nil, nil
+		b.Changes = nil
+		b.recycle = nil
 		recycle()
 	}
 	if released := b.released; released != nil {

@@ -98,7 +98,8 @@ func (s Shape) Canonicalize(key []byte) {
 	if s.Type != TypeLPMTrie || len(key) < prefixBytes {
 		return
 	}
-	bits, data := uint64(binary.NativeEndian.Uint32(key)), key[prefixBytes:]
+	bits := uint64(binary.NativeEndian.Uint32(key))
+	data := key[prefixBytes:]
 	if bits >= 8*uint64(len(data)) {
 		return
 	}

@@ -66,7 +66,8 @@ func (r *Reader) call(s *state, ins Instruction) {
 		r.noteTimer(to.value, a[2].value, a[3].value)
 		fallthrough
 	case name == "bpf_timer_start":
-		if r.use(decides, a[2].from[:]...); a[3].isConstant() && a[3].n&1 != 0 { // BPF_F_TIMER_ABS
+		r.use(decides, a[2].from[:]...)
+		if a[3].isConstant() && a[3].n&1 != 0 { // BPF_F_TIMER_ABS
 			r.meet(a[2].from, r.clock(false).from, true)
 		}
 	case name == "bpf_loop" && a[2].kind == function:
@@ -75,7 +76,8 @@ func (r *Reader) call(s *state, ins Instruction) {
 	case ins.Imm == tailCall, has("tail_call"):
 		r.use(decides, append(a[2].from[:], a[3].from[:]...)...)
 	case has("redirect") && !has("bpf_sk_", "bpf_msg_"):
-		if r.use(decides, to.from[:]...); has("_map") { // a key may be an index, or the number of a port or CPU
+		r.use(decides, to.from[:]...)
+		if has("_map") { // a key may be an index, or the number of a port or CPU
 			r.use(Escapes, a[2].from[:]...)
 			break
 		} else if has("clone") {
@@ -135,16 +137,20 @@ func (r *Reader) element(of value) (arguments []operand) {
 // callMap follows an operation on a map, and reports whether it is a known one. has tests the name
 // of the function.
 func (r *Reader) callMap(s *state, has func(...string) bool, a [6]operand, result *operand) bool {
-	to, known := a[1], r.table(a[1].value)
+	to := a[1]
+	known := r.table(a[1].value)
 	isMap := to.inner || !known.Outer
-	key, all := member{of: to.of, key: true, bytes: known.KeyBytes}, member{of: to.of, bytes: known.ValueBytes}
+	key := member{of: to.of, key: true, bytes: known.KeyBytes}
+	all := member{of: to.of, bytes: known.ValueBytes}
 	result.from = r.pointer(value{of: to.of}).from
 	switch {
 	case has("lookup"):
-		if result.value = (value{kind: valuePointer, of: to.of, inner: to.inner}); has("__htab_map_lookup_elem") {
+		result.value = value{kind: valuePointer, of: to.of, inner: to.inner}
+		if has("__htab_map_lookup_elem") {
 			result.kind = elementOf
 		} else if !isMap {
-			result.kind, result.inner = mapPointer, true
+			result.kind = mapPointer
+			result.inner = true
 		}
 		if isMap {
 			r.pass(s, a[2], key)
@@ -174,7 +180,8 @@ func (r *Reader) callMap(s *state, has func(...string) bool, a [6]operand, resul
 	default:
 		return false
 	}
-	if r.through(to); bits.OnesCount64(uint64(to.of)) > 1 && !to.inner {
+	r.through(to)
+	if bits.OnesCount64(uint64(to.of)) > 1 && !to.inner {
 		for _, m := range r.members(member{of: to.of}) {
 			r.reach(r.sets.changed(change{does: touches}, to.from[0]), target{use: fact{does: InTurn, table: m.Map}})
 		}
@@ -210,7 +217,8 @@ func (r *Reader) escape(s *state, arguments []operand, written set) {
 			bytes = min(bytes, size)
 		}
 		before := r.sources(s, p, 0, bytes)
-		if r.use(Escapes, before...); p.kind == stackPointer {
+		r.use(Escapes, before...)
+		if p.kind == stackPointer {
 			for j := range before {
 				before[j] = r.sets.union(before[j], written)
 			}

@@ -67,7 +67,8 @@ type graph struct {
 func (g *graph) add(to map[place][]fact, p place, facts ...fact) {
 	for _, f := range facts {
 		if !slices.Contains(to[p], f) {
-			to[p], g.grown = append(to[p], f), true
+			to[p] = append(to[p], f)
+			g.grown = true
 		}
 	}
 }
@@ -107,7 +108,9 @@ func (g *graph) brings(s source, into uint32, settled bool) (facts []fact) {
 		case isTime && (f.does == MayBeTime || s.less != place{} || s.by == 0 || s.by != 1 && f.scaled):
 			f = fact{does: MayBeTime}
 		default:
-			if f.by, f.scaled = f.by*s.by, f.scaled || s.origin == fromMap && s.by != 1; s.summed {
+			f.by *= s.by
+			f.scaled = f.scaled || s.origin == fromMap && s.by != 1
+			if s.summed {
 				f.does = StoresEnd
 			}
 		}
@@ -122,7 +125,8 @@ func (g *graph) passBack(s source, uses ...fact) {
 		return
 	}
 	for _, f := range uses {
-		switch g.add(g.use, s.place, fact{does: decides}); {
+		g.add(g.use, s.place, fact{does: decides})
+		switch {
 		case s.origin == toElement:
 		case f.does == Sends, f.does == InTurn, f.does == MakesKeys:
 			g.add(g.use, s.place, f)
@@ -159,7 +163,8 @@ func (r *Reader) solve() *graph {
 	for s := range r.stored {
 		for i := range s.Bytes {
 			p := target{store: s, at: i}.place()
-			g.written[p], places[p] = true, true
+			g.written[p] = true
+			places[p] = true
 		}
 	}
 	// If a program takes an interface from the packet, an earlier one may have put it there.
@@ -261,7 +266,8 @@ func (g *graph) takeNumbers(s store, facts, numbers map[place][]fact) {
 	end := 0 // of the latest number, whose upper bytes can be 0
 	for i := range s.Bytes {
 		p := target{store: s, at: i}.place()
-		known, other := facts[p], has(facts[p], StoresOther)
+		known := facts[p]
+		other := has(facts[p], StoresOther)
 		facts[p] = nil
 		for _, f := range known {
 			if f.by != 0 {
@@ -280,7 +286,8 @@ func (g *graph) takeNumbers(s store, facts, numbers map[place][]fact) {
 // runs returns a Use for each run of bytes that have a fact, as one number has it.
 func (r *Reader) runs(facts map[place][]fact, inPlace bool) (all []Use) {
 	at := func(p place, f fact, distance int) bool {
-		p.at, f.by = p.at+distance, f.by*weight(distance)
+		p.at += distance
+		f.by *= weight(distance)
 		return p.at >= 0 && slices.Contains(facts[p], f)
 	}
 	for p, known := range facts {
@@ -296,15 +303,19 @@ func (r *Reader) runs(facts map[place][]fact, inPlace bool) (all []Use) {
 				u.Bytes = 8
 			}
 			if p.at < 0 {
-				u.At, u.Bytes = 0, r.shapes[p.of].ValueBytes
+				u.At = 0
+				u.Bytes = r.shapes[p.of].ValueBytes
 			}
 			switch by := math.Round(f.by); f.does {
 			case StoresClock, StoresEnd, ComparesClock:
-				if u.Unit = (Unit{f.jiffies, uint64(min(by, 1<<63))}); by == 0 || math.Abs(by-f.by) > by/1e6 {
-					u.Does, u.Unit = MayBeTime, Unit{}
+				u.Unit = Unit{f.jiffies, uint64(min(by, 1<<63))}
+				if by == 0 || math.Abs(by-f.by) > by/1e6 {
+					u.Does = MayBeTime
+					u.Unit = Unit{}
 				}
 			case Copies:
-				u.From, u.InPlace = Member{Map: f.table, Bytes: r.shapes[f.table].ValueBytes}, false
+				u.From = Member{Map: f.table, Bytes: r.shapes[f.table].ValueBytes}
+				u.InPlace = false
 			case InTurn:
 				u.Member, u.From = Member{Map: f.table, Key: true, Bytes: r.shapes[f.table].KeyBytes}, u.Member
 			}

@@ -100,7 +100,9 @@ func (r *Reader) through(p operand) {
 // sources returns the sources of bytes in memory.
 func (r *Reader) sources(s *state, p operand, off, bytes int) []set {
 	r.through(p)
-	all, places, some := make([]set, bytes), r.leadsTo(p), set(0)
+	all := make([]set, bytes)
+	places := r.leadsTo(p)
+	some := set(0)
 	byteOf := func(of uint32, key bool, at int) set {
 		return r.sets.of(source{origin: fromMap, place: place{of, key, at}, by: 1})
 	}

@@ -22,7 +22,8 @@ func (r *Reader) number(of uint32) tables {
 	m := r.Maps[of]
 	at := slices.Index(r.tables, m)
 	if at < 0 {
-		at, r.tables = len(r.tables), append(r.tables, m)
+		at = len(r.tables)
+		r.tables = append(r.tables, m)
 	}
 	return 1 << at
 }
@@ -48,8 +49,10 @@ func (r *Reader) noteTimeout(m member, ticks int64, unit Unit) {
 // noteTimer notes after how long the bpf_timer in an element fires, at the latest.
 func (r *Reader) noteTimer(timer, nanoseconds, flags value) {
 	var after time.Duration
-	if nanoseconds = nanoseconds.atMost(); nanoseconds.isConstant() && nanoseconds.n != some && flags.isConstant() && flags.n == 0 { // else it may be a moment (BPF_F_TIMER_ABS)
-		if after = time.Duration(nanoseconds.n); after <= 0 { // the program ends the element at once
+	nanoseconds = nanoseconds.atMost()
+	if nanoseconds.isConstant() && nanoseconds.n != some && flags.isConstant() && flags.n == 0 { // else it may be a moment (BPF_F_TIMER_ABS)
+		after = time.Duration(nanoseconds.n)
+		if after <= 0 { // the program ends the element at once
 			return
 		}
 	}
@@ -83,7 +86,8 @@ func (r *Reader) linked(from, to member) (all []link) {
 
 // put notes that a program stores v in m, and where its bytes come from.
 func (r *Reader) put(m member, v value, sources []set, inPlace bool) {
-	from, noted := v.member(), false
+	from := v.member()
+	noted := false
 	if from.bytes > m.bytes {
 		from.bytes = m.bytes
 	}
@@ -114,7 +118,8 @@ func (r *Reader) put(m member, v value, sources []set, inPlace bool) {
 		if v.n < 0 {
 			does = Subtracts
 		}
-		if r.note(m, does, Unit{}, inPlace); v.orZero && inPlace {
+		r.note(m, does, Unit{}, inPlace)
+		if v.orZero && inPlace {
 			r.note(m, StoresNever, Unit{}, inPlace)
 		}
 		noted = true
@@ -203,7 +208,8 @@ func (r *Reader) noteDifference(d value) {
 
 // pass notes what is in a key or value that a program hands to the kernel.
 func (r *Reader) pass(s *state, from operand, to member) {
-	sources, end := r.sources(s, from, 0, to.bytes), 0
+	sources := r.sources(s, from, 0, to.bytes)
+	end := 0
 	put := func(upTo int, v value) {
 		if upTo > end {
 			r.put(member{to.of, to.key, end, upTo - end}, v, sources[end:upTo], false)

@@ -87,7 +87,8 @@ const mostScalings = 4
 func (s source) after(c change) (_ source, stays bool) {
 	switch {
 	case s.origin >= toElement && c.does == sums && c.by != 0 && !s.lost && s.scalings < mostScalings:
-		s.off, s.scalings = s.off+int(c.by), s.scalings+1
+		s.off += int(c.by)
+		s.scalings++
 	case s.origin >= toElement:
 		return source{origin: s.origin, place: s.place, frame: s.frame, lost: true}, c.does != touches
 	case s.origin == fromMap && (s.mixed || c.does == mixes || c.does == touches):
@@ -100,13 +101,17 @@ func (s source) after(c change) (_ source, stays bool) {
 		return source{origin: fromHost}, true
 	case s.origin == fromPacket:
 	case c.does == sums && c.less != place{}:
-		s.summed, s.less = true, c.less
+		s.summed = true
+		s.less = c.less
 	case c.does == sums:
 		s.summed = true
 	case c.does == loses, s.by == 0, c.by == 0, s.scalings == mostScalings:
-		s.by, s.scalings, s.lost = 0, 0, s.lost || c.does == loses
+		s.by = 0
+		s.scalings = 0
+		s.lost = s.lost || c.does == loses
 	default:
-		s.by, s.scalings = s.by*c.by, s.scalings+1
+		s.by *= c.by
+		s.scalings++
 	}
 	return s, true
 }
@@ -141,7 +146,8 @@ func (t *sets) intern(members []uint32) set {
 	}
 	s, known := t.known[string(key)]
 	if !known {
-		s, t.members = set(len(t.members)), append(t.members, members)
+		s = set(len(t.members))
+		t.members = append(t.members, members)
 		t.known[string(key)] = s
 	}
 	return s
@@ -153,7 +159,8 @@ func (t *sets) of(all ...source) set {
 	for _, s := range all {
 		n, known := t.numbers[s]
 		if !known {
-			n, t.sources = uint32(len(t.sources)), append(t.sources, s)
+			n = uint32(len(t.sources))
+			t.sources = append(t.sources, s)
 			t.numbers[s] = n
 		}
 		members = append(members, n)
@@ -178,7 +185,8 @@ func (t *sets) union(all ...set) (u set) {
 			continue
 		}
 		pair := [2]set{min(u, s), max(u, s)}
-		if u = t.unions[pair]; u == 0 {
+		u = t.unions[pair]
+		if u == 0 {
 			u = t.intern(slices.Concat(t.members[pair[0]], t.members[pair[1]]))
 			t.unions[pair] = u
 		}
@@ -238,14 +246,17 @@ func (t *sets) mix(all ...set) lanes {
 
 // calculate returns the lanes of a result. operand is what is known exactly of b.
 func (t *sets) calculate(a, b lanes, operand value, ins Instruction) (l lanes) {
-	op, n, fixed := asm.ALUOp(ins.Op&opMask), operand.n, operand.isConstant() && operand.n != some
+	op := asm.ALUOp(ins.Op & opMask)
+	n := operand.n
+	fixed := operand.isConstant() && operand.n != some
 	each, shift := change{does: scales}, 0 // what becomes of the bytes of a, and how far they move down
 	switch {
 	case op == asm.Mov:
 		return b
 	case op == asm.Swap:
 		bytes := min(max(int(ins.Imm)/8, 0), len(l))
-		if copy(l[:bytes], a[:]); ins.Op&register != 0 || asm.Class(ins.Op&7) == asm.ALU64Class {
+		copy(l[:bytes], a[:])
+		if ins.Op&register != 0 || asm.Class(ins.Op&7) == asm.ALU64Class {
 			slices.Reverse(l[:bytes])
 		}
 		return l
@@ -259,7 +270,8 @@ func (t *sets) calculate(a, b lanes, operand value, ins Instruction) (l lanes) {
 		}
 		return l
 	case op == asm.Add:
-		if each.does = sums; fixed && n == int64(int16(n)) { // it may move a pointer
+		each.does = sums
+		if fixed && n == int64(int16(n)) { // it may move a pointer
 			each.by = float64(n)
 		}
 	case op == asm.Sub:
@@ -276,9 +288,11 @@ func (t *sets) calculate(a, b lanes, operand value, ins Instruction) (l lanes) {
 	case op == asm.Mul:
 		each.by = 1 / float64(n)
 	case (op == asm.RSh || op == asm.ArSh) && fixed && n >= 0 && n < 64:
-		each.by, shift = float64(int(1)<<(n%8)), int(n/8)
+		each.by = float64(int(1) << (n % 8))
+		shift = int(n / 8)
 	case op == asm.LSh && fixed && n >= 0 && n < 64:
-		each.by, shift = 1/float64(int(1)<<(n%8)), -int(n/8)
+		each.by = 1 / float64(int(1)<<(n%8))
+		shift = -int(n / 8)
 	default:
 		return t.mix(append(a[:], b[:]...)...)
 	}
@@ -287,7 +301,8 @@ func (t *sets) calculate(a, b lanes, operand value, ins Instruction) (l lanes) {
 		carry = t.union(carry, t.changed(change{does: touches}, a[:]...))
 	}
 	for i := range l {
-		if l[i] = carry; op == asm.Add || op == asm.Mul && !fixed {
+		l[i] = carry
+		if op == asm.Add || op == asm.Mul && !fixed {
 			l[i] = t.union(carry, t.changed(each, a[i], b[i]))
 		} else if from := i + shift; from >= 0 && from < len(a) {
 			l[i] = t.union(carry, t.changed(each, a[from]))

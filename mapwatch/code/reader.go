@@ -58,9 +58,19 @@ const (
 // ctx ended.
 func (r *Reader) Read(ctx context.Context, p Program) bool {
 	r.begin()
-	r.Program, r.tables, r.steps, r.done = p, nil, 0, func() bool { return ctx.Err() != nil }
-	r.sets, r.reached = newSets(), make(map[reached]bool)
-	defer func() { r.Program, r.leads, r.done, r.sets, r.reached = Program{}, nil, nil, nil, nil }()
+	r.Program = p
+	r.tables = nil
+	r.steps = 0
+	r.done = func() bool { return ctx.Err() != nil }
+	r.sets = newSets()
+	r.reached = make(map[reached]bool)
+	defer func() {
+		r.Program = Program{}
+		r.leads = nil
+		r.done = nil
+		r.sets = nil
+		r.reached = nil
+	}()
 	r.leads = make([]bool, len(p.Instructions)+1)
 	for pc, ins := range p.Instructions {
 		if class := asm.Class(ins.Op & 7); class != asm.JumpClass && class != asm.Jump32Class {
@@ -107,9 +117,15 @@ func (r *Reader) Add(o *Reader) {
 
 func (r *Reader) begin() {
 	if r.uses == nil {
-		r.uses, r.links, r.pairs, r.marks = make(map[Use]bool), make(map[link]bool), make(map[link]bool), make(map[mark]bool)
-		r.ends, r.shapes = make(map[link]bool), make(map[uint32]Map)
-		r.flows, r.stored, r.meetings = make(map[flow]bool), make(map[store]bool), make(map[meeting]bool)
+		r.uses = make(map[Use]bool)
+		r.links = make(map[link]bool)
+		r.pairs = make(map[link]bool)
+		r.marks = make(map[mark]bool)
+		r.ends = make(map[link]bool)
+		r.shapes = make(map[uint32]Map)
+		r.flows = make(map[flow]bool)
+		r.stored = make(map[store]bool)
+		r.meetings = make(map[meeting]bool)
 	}
 }
 
@@ -142,7 +158,8 @@ func (r *Reader) run(entry int, s *state) (end *state) {
 		pc := work[0]
 		work = work[1:]
 		for s := begins[pc].clone(); s != nil && pc >= 0 && pc < len(r.Instructions); {
-			if r.steps++; r.steps > mostSteps {
+			r.steps++
+			if r.steps > mostSteps {
 				return nil
 			}
 			if r.steps%1024 == 0 && r.done() {
@@ -174,7 +191,8 @@ func (r *Reader) run(entry int, s *state) (end *state) {
 				case ins.Off != 0: // the kernel has the lower half of the distance there
 					to = int(uint16(pc + 1 + int(ins.Off)))
 				}
-				if s = r.enter(s, to); s == nil {
+				s = r.enter(s, to)
+				if s == nil {
 					continue
 				}
 			case op == asm.Call:
@@ -187,11 +205,13 @@ func (r *Reader) run(entry int, s *state) (end *state) {
 					s.set(ins.Dst, operand{})
 				}
 				reach(jumpTarget(pc, ins), s)
-				if s.set(ins.Dst, pointer); null && op == asm.JNE {
+				s.set(ins.Dst, pointer)
+				if null && op == asm.JNE {
 					s.set(ins.Dst, operand{})
 				}
 			}
-			if pc = next; pc >= 0 && pc < len(r.leads) && r.leads[pc] {
+			pc = next
+			if pc >= 0 && pc < len(r.leads) && r.leads[pc] {
 				reach(pc, s)
 				s = nil
 			}
@@ -226,7 +246,8 @@ func (r *Reader) enter(s *state, entry int) *state {
 // push begins the stack of a function.
 func (r *Reader) push(s *state) {
 	s.set(10, r.pointer(value{kind: stackPointer, frame: len(s.stacks)}))
-	s.stacks, s.sources = append(s.stacks, nil), append(s.sources, [stackBytes]set{})
+	s.stacks = append(s.stacks, nil)
+	s.sources = append(s.sources, [stackBytes]set{})
 }
 
 // second returns the second operand of an instruction that calculates or jumps.
@@ -244,7 +265,8 @@ func (r *Reader) step(s *state, ins Instruction, pc int) {
 	switch class := asm.Class(ins.Op & 7); class {
 	case asm.ALUClass, asm.ALU64Class:
 		op := asm.ALUOp(ins.Op & opMask)
-		if src = r.second(s, ins); op == asm.Sub {
+		src = r.second(s, ins)
+		if op == asm.Sub {
 			r.meet(dst.from, src.from, false)
 		}
 		result := operand{r.calculate(dst.value, src.value, ins), r.sets.calculate(dst.from, src.from, src.value, ins)}
@@ -268,7 +290,8 @@ func (r *Reader) step(s *state, ins Instruction, pc int) {
 		if after := pc + 2; v.kind == number && after < len(r.Instructions) && r.isJiffies(ins, r.Instructions[after], v.n) {
 			v = value{kind: kernelPointer, in: "jiffies"}
 		}
-		if s.set(ins.Dst, r.pointer(v)); v.kind == number {
+		s.set(ins.Dst, r.pointer(v))
+		if v.kind == number {
 			s.from[ins.Dst] = r.sets.constant(v.n)
 		}
 	case asm.LdXClass:
@@ -293,7 +316,8 @@ func (r *Reader) fetch(s *state, p operand, off, bytes int) (got operand) {
 	if p.kind == valuePointer && r.table(p.value).Constants != "" { // the verifier removes the jumps that a constant decides
 		r.use(decides, r.sources(s, p, off, bytes)...)
 	}
-	switch got.value = r.load(s, p.value, off, bytes); {
+	got.value = r.load(s, p.value, off, bytes)
+	switch {
 	case p.kind == kernelPointer && got.clock == 1:
 		return r.clock(true)
 	case p.kind != stackPointer && got.kind != number: // a step of a look-up that the kernel has inlined
@@ -440,7 +464,8 @@ func (r *Reader) atomic(s *state, to operand, ins Instruction, bytes int) {
 		acquire = 0x100
 		release = 0x110
 	)
-	off, v := int(ins.Off), s.operand(ins.Src)
+	off := int(ins.Off)
+	v := s.operand(ins.Src)
 	if ins.Imm == acquire {
 		s.set(ins.Dst, r.fetch(s, v, off, bytes))
 		return
@@ -452,14 +477,16 @@ func (r *Reader) atomic(s *state, to operand, ins Instruction, bytes int) {
 		if v.isConstant() && int32(v.n) < 0 {
 			step = constant(-1)
 		}
-		if v.value = unknown; asm.ALUOp(ins.Imm&^fetches) == asm.Add && before.member().of != 0 {
+		v.value = unknown
+		if asm.ALUOp(ins.Imm&^fetches) == asm.Add && before.member().of != 0 {
 			v.value = before.plus(step, 1)
 		}
 	}
 	if to.kind == stackPointer {
 		v.value = unknown
 	}
-	switch r.store(s, to, off, v.value, v.from[:bytes]); {
+	r.store(s, to, off, v.value, v.from[:bytes])
+	switch {
 	case ins.Imm == cmpxchg:
 		r.use(decides, append(before.from[:], s.from[0][:]...)...)
 		s.set(0, operand{unknown, before.from})

@@ -23,7 +23,8 @@ func (s *state) operand(register uint8) operand {
 }
 
 func (s *state) set(register uint8, o operand) {
-	s.registers[register], s.from[register] = o.value, o.from
+	s.registers[register] = o.value
+	s.from[register] = o.from
 }
 
 // bytes returns the sources of a part of a stack, to be read or written.
@@ -101,7 +102,8 @@ func (v value) part(at, bytes, of int) value {
 	case bytes == of, v == constant(0):
 		return v
 	case m.of != 0 && at+bytes <= m.bytes:
-		m.at, m.bytes = m.at+at, bytes
+		m.at += at
+		m.bytes = bytes
 		return loaded(m)
 	}
 	return unknown

@@ -135,11 +135,16 @@ func joined(links map[link]bool) (all []link) {
 		if last := len(all) - 1; last >= 0 {
 			before := &all[last]
 			end := before.to.At + before.to.Bytes
-			beside, behind := before.to, before.from
-			beside.At, beside.Bytes, behind.At, behind.Bytes = l.to.At, l.to.Bytes, l.from.At, l.from.Bytes
+			beside := before.to
+			behind := before.from
+			beside.At = l.to.At
+			beside.Bytes = l.to.Bytes
+			behind.At = l.from.At
+			behind.Bytes = l.from.Bytes
 			if beside == l.to && behind == l.from && before.to.At-before.from.At == l.to.At-l.from.At && l.to.At <= end {
 				bytes := max(end, l.to.At+l.to.Bytes) - before.to.At
-				before.from.Bytes, before.to.Bytes = bytes, bytes
+				before.from.Bytes = bytes
+				before.to.Bytes = bytes
 				continue
 			}
 		}

@@ -111,7 +111,8 @@ func (v value) plus(o value, sign int) value {
 		if v.clock != 0 && v.unit != o.unit {
 			return unknown
 		}
-		sum.clock, sum.unit = v.clock+sign*o.clock, o.unit
+		sum.clock = v.clock + sign*o.clock
+		sum.unit = o.unit
 		if sum.clock == 0 {
 			sum.unit = Unit{}
 		}
@@ -119,8 +120,10 @@ func (v value) plus(o value, sign int) value {
 	switch {
 	case o.n == 0:
 	case v.n == some || o.n == some:
-		sum.n, sum.loose = some, sum.loose || sign < 0 || v.n < 0 || o.n < 0
-		if sum.least, sum.most = max(v.least, o.least), 0; v.n == 0 {
+		sum.n = some
+		sum.loose = sum.loose || sign < 0 || v.n < 0 || o.n < 0
+		sum.least, sum.most = max(v.least, o.least), 0
+		if v.n == 0 {
 			sum.most = o.most
 		}
 	default:
@@ -161,10 +164,13 @@ func (v value) with(t term) value {
 
 // moved returns a pointer that is n bytes further.
 func (v value) moved(n value) value {
-	v.n, v.least, v.most = 0, 0, 0
+	v.n = 0
+	v.least = 0
+	v.most = 0
 	switch {
 	case v.kind == elementOf:
-		v.kind, v.at = valuePointer, 0
+		v.kind = valuePointer
+		v.at = 0
 	case v.kind == mapPointer:
 	case n.isConstant() && n.n != some && v.at != nowhere:
 		v.at += int(n.n)
@@ -182,7 +188,9 @@ func (v value) divided(n uint64) value {
 	case v.clock != 1 || v.terms != [2]term{} || v.loose || v.shift > 0 || n == 0:
 		return unknown
 	}
-	v.unit.By, v.least, v.most = v.unit.By*n, 0, 0
+	v.unit.By *= n
+	v.least = 0
+	v.most = 0
 	if v.n != some {
 		v.n /= int64(n)
 	}
@@ -194,8 +202,12 @@ func (v value) or(o value) value {
 	a, b := max(v.atLeast().n, 0), max(o.atLeast().n, 0)
 	most := max(v.atMost().n, o.atMost().n)
 	orZero := v.orZero || o.orZero || v == value{} || o == value{}
-	v.least, v.most, v.orZero = 0, 0, false
-	o.least, o.most, o.orZero = 0, 0, false
+	v.least = 0
+	v.most = 0
+	v.orZero = false
+	o.least = 0
+	o.most = 0
+	o.orZero = false
 	joined := v.orAny(o)
 	joined.orZero = orZero && joined.isOneMember() && joined.n > 0
 	if joined.n == some && most != some {
@@ -210,7 +222,9 @@ func (v value) or(o value) value {
 // atLeast returns v with the least of several constants.
 func (v value) atLeast() value {
 	if v.least != 0 {
-		v.n, v.least, v.most = v.least, 0, 0
+		v.n = v.least
+		v.least = 0
+		v.most = 0
 	}
 	return v
 }
@@ -218,7 +232,9 @@ func (v value) atLeast() value {
 // atMost returns v with the greatest of several constants.
 func (v value) atMost() value {
 	if v.most != 0 {
-		v.n, v.least, v.most = v.most, 0, 0
+		v.n = v.most
+		v.least = 0
+		v.most = 0
 	}
 	return v
 }
@@ -235,12 +251,15 @@ func (v value) orAny(o value) value {
 		return unknown
 	case v.kind != number:
 		if v.at != o.at {
-			v.at, o.at = nowhere, nowhere
+			v.at = nowhere
+			o.at = nowhere
 		}
 		if min(v.n, o.n) == 0 {
-			v.n, o.n = 0, 0
+			v.n = 0
+			o.n = 0
 		} else if v.n != o.n {
-			v.n, o.n = some, some
+			v.n = some
+			o.n = some
 		}
 		v.of, o.of = v.of|o.of, v.of|o.of
 		v.inner, o.inner = v.inner || o.inner, v.inner || o.inner // an inner map, or a plain one in its place
@@ -253,11 +272,15 @@ func (v value) orAny(o value) value {
 		return joined
 	}
 	n := min(v.n, o.n)
-	if v.n = o.n; v == o && n >= 0 {
+	v.n = o.n
+	if v == o && n >= 0 {
 		v.n = some
 		return v
 	}
-	v.loose, o.loose, v.n, o.n = true, true, 0, 0
+	v.loose = true
+	o.loose = true
+	v.n = 0
+	o.n = 0
 	if v == o && v.clock != 0 {
 		return v
 	}
@@ -281,7 +304,8 @@ func (v value) beside(o value) value {
 		v, o = o, v
 	}
 	low, high := v, o
-	low.shift, high.shift = 0, 0
+	low.shift = 0
+	high.shift = 0
 	a, b := low.member(), high.member()
 	if a.bytes == 0 || b.bytes == 0 || a.of != b.of || a.key != b.key || b.at != a.at+a.bytes || o.shift != v.shift+uint(8*a.bytes) {
 		return unknown
@@ -298,7 +322,8 @@ func (v value) shiftedBack(n uint) value {
 		v.shift -= n
 		return v
 	case m.of != 0 && n%8 == 0 && int(n/8) < m.bytes:
-		m.at, m.bytes = m.at+int(n/8), m.bytes-int(n/8)
+		m.at += int(n / 8)
+		m.bytes -= int(n / 8)
 		return loaded(m)
 	}
 	return v.divided(1 << n)

@@ -66,7 +66,8 @@ func windowFollowsTwin(t *testing.T, s Subject) {
 				t.Fatalf("element %d of CPU %d had %d, want %d", i, cpu, got, *v)
 			}
 			if op[0].Only == 0 || op[0].Only == v.since {
-				v.packets, v.bytes = v.packets+add[0], uint64(uint32(v.bytes+add[1]))
+				v.packets += add[0]
+				v.bytes = uint64(uint32(v.bytes + add[1]))
 			}
 		}
 	}
@@ -80,7 +81,8 @@ func windowFollowsTwin(t *testing.T, s Subject) {
 	for _, was := range []uint64{0, 5} {
 		op := []mapwatch.WindowOp{{Key: s.key(4, 1), Add: []uint64{5}, Counts: make([]uint64, 1)}}
 		grows.Add(op)
-		if must(t, op[0].Err); op[0].Counts[0] != was || op[0].Since != was {
+		must(t, op[0].Err)
+		if op[0].Counts[0] != was || op[0].Since != was {
 			t.Fatalf("the number was %d since %d, want %d", op[0].Counts[0], op[0].Since, was)
 		}
 	}

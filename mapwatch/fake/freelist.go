@@ -74,7 +74,8 @@ func (k *Kernel) FreeList(text string) (mapwatch.FreeList, error) {
 		return nil, fmt.Errorf("open free list %s: %w", text, err)
 	}
 	h := &handle{k: k, m: m, target: target, shape: m.shape}
-	h.shape.Target, h.shape.KeyBytes = text, 0
+	h.shape.Target = text
+	h.shape.KeyBytes = 0
 	k.handles = append(k.handles, h)
 	return freeList{h}, nil
 }

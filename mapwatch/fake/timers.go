@@ -60,7 +60,8 @@ func (m *Map) addTimerLocked(key string, idle, after time.Duration) {
 			return
 		}
 		if value := m.values[key]; t.since.IsZero() || !bytes.Equal(value, t.content) {
-			t.content, t.since = value, time.Now()
+			t.content = value
+			t.since = time.Now()
 		}
 		if left := t.idle - time.Since(t.since); left > 0 {
 			t.clock.Reset(left)

@@ -44,7 +44,8 @@ func (w *window) addLocked(op *mapwatch.WindowOp) error {
 		return err
 	}
 	value := m.shape.Slot(element, op.CPU)
-	if op.Since = uint64(binary.NativeEndian.Uint32(value[w.since.At:])); w.since.Bytes == 8 {
+	op.Since = uint64(binary.NativeEndian.Uint32(value[w.since.At:]))
+	if w.since.Bytes == 8 {
 		op.Since = binary.NativeEndian.Uint64(value[w.since.At:])
 	}
 	for i, c := range w.counters {

@@ -30,7 +30,8 @@ type Place struct{ At, Bytes int }
 // member that does not fit; the Conversion then has all others.
 func Convert(l Layout, text string) (Conversion, error) {
 	c := converter{all: newSpan(l.Bytes)}
-	c.Bytes, c.Given = c.all.bytes, c.all.given
+	c.Bytes = c.all.bytes
+	c.Given = c.all.given
 	v, err := parsePrinted(text)
 	if err != nil {
 		return c.Conversion, err

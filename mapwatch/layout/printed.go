@@ -39,7 +39,9 @@ func (p *parser) printed(depth int) (v printed, err error) {
 		if quoted, err := strconv.QuotedPrefix(p.left); err == nil {
 			end = len(quoted)
 		}
-		if v.word, p.left = strings.TrimSpace(p.left[:end]), p.left[end:]; v.word == "" {
+		v.word = strings.TrimSpace(p.left[:end])
+		p.left = p.left[end:]
+		if v.word == "" {
 			return v, errors.New("a value is missing")
 		}
 		return v, nil
@@ -59,7 +61,8 @@ func (p *parser) printed(depth int) (v printed, err error) {
 			if end < 0 || p.left[end] != ':' {
 				return v, fmt.Errorf("%s is no name: value", cut(p.left))
 			}
-			name, p.left = strings.TrimSpace(p.left[:end]), p.left[end+1:]
+			name = strings.TrimSpace(p.left[:end])
+			p.left = p.left[end+1:]
 		}
 		part, err := p.printed(depth - 1)
 		if err != nil {

@@ -35,7 +35,8 @@ func Orphans() (paths []string) {
 			}
 			info, err := entry.Info()
 			if err == nil && !slices.ContainsFunc(seen, func(s fs.FileInfo) bool { return os.SameFile(s, info) }) && isOrphan(path) {
-				seen, paths = append(seen, info), append(paths, path)
+				seen = append(seen, info)
+				paths = append(paths, path)
 			}
 			return fs.SkipDir
 		})

@@ -41,7 +41,8 @@ func (h *Host) warn(message string, attributes ...any) {
 func (h *Host) Watch(shapes []bpfmap.Shape, options bpfmap.Options) (w *Watch, whyScan string, err error) {
 	var p *pins
 	if options.Pins != "" {
-		if p, err = openPins(options.Pins); err != nil {
+		p, err = openPins(options.Pins)
+		if err != nil {
 			return nil, "", err
 		}
 	}
@@ -199,7 +200,8 @@ func (h *Host) begin(c *capture, shapes []bpfmap.Shape, asked bpfmap.Mode) (err 
 	if asked != bpfmap.ModeAuto && len(c.refused) > 0 {
 		return typesRefused(c.refused)
 	}
-	if c.firstMisses, err = c.readMisses(hooks()); err != nil {
+	c.firstMisses, err = c.readMisses(hooks())
+	if err != nil {
 		return err
 	}
 	for slot, shape := range shapes {

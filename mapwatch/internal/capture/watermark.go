@@ -67,7 +67,8 @@ func (l *ringLoop) beginFence() {
 	caught, _ := l.watch.capture.readCaught() // checkLosses gets the same error, and requests a rescan.
 	now := l.watch.now()
 	l.fence = fence{began: now, pollAt: now, caught: caught, tries: l.fence.tries + 1}
-	l.fenceBegan, l.readSinceFence = now, false
+	l.fenceBegan = now
+	l.readSinceFence = false
 	if l.inFlight != nil {
 		l.inFlight.begin()
 	}

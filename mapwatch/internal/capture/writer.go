@@ -60,7 +60,8 @@ func (w *Writer) announceLocked(thread uint32) {
 func (w *Writer) add(c *capture) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	c.writer, w.captures = w, append(w.captures, c)
+	c.writer = w
+	w.captures = append(w.captures, c)
 	w.announceLocked(0) // A pinned capture may still hold the thread ID of a killed agent.
 }
 
