@@ -18,7 +18,8 @@ func (q *Queue) Room() int { return cap(q.slots) }
 // Push adds a slot.
 func (q *Queue) Push(slot Slot) {
 	if len(q.slots) == cap(q.slots) && q.head > len(q.slots)/2 {
-		q.slots, q.head = append(q.slots[:0], q.slots[q.head:]...), 0
+		q.slots = append(q.slots[:0], q.slots[q.head:]...)
+		q.head = 0
 	}
 	q.slots = append(q.slots, slot)
 }
@@ -29,8 +30,10 @@ func (q *Queue) Front() Slot { return q.slots[q.head] }
 // Pop removes and returns the first slot. It panics if the queue is empty.
 func (q *Queue) Pop() Slot {
 	slot := q.slots[q.head]
-	if q.head++; q.head == len(q.slots) {
-		q.slots, q.head = q.slots[:0], 0
+	q.head++
+	if q.head == len(q.slots) {
+		q.slots = q.slots[:0]
+		q.head = 0
 		if cap(q.slots) > keptSlots {
 			q.slots = nil
 		}

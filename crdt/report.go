@@ -37,7 +37,8 @@ func (m *Mark) setStep(d time.Duration) {
 		m.step = step{int64(d), int64(float64(d) * float64(crc32.ChecksumIEEE([]byte(m.Member))) / (1 << 32))}
 	}
 	if d == 0 && m.withheld {
-		m.changed, m.withheld = 0, false
+		m.changed = 0
+		m.withheld = false
 	}
 }
 

@@ -61,7 +61,8 @@ func (x *countsFeature) startWindows(c *counts) {
 func (x *countsFeature) watchWindows(ctx context.Context, m feature.Lease, c *counts) {
 	rest := throttle.Throttle{Factor: windowRest, MaxWork: detect.CountInterval}
 	for {
-		clocks, measuredAt := x.clocks(), x.host.Now()
+		clocks := x.clocks()
+		measuredAt := x.host.Now()
 		if m.Call(ctx, func() { c.clocks = clocks }) != nil {
 			return
 		}

@@ -352,7 +352,9 @@ func ParseMap(text string) (MapConfig, error) {
 	head, options, _ := strings.Cut(text, ",")
 	name, target, named := strings.Cut(head, "=")
 	if !named {
-		if target, name = head, syntax.DefaultName(head); name == "" {
+		target = head
+		name = syntax.DefaultName(head)
+		if name == "" {
 			return MapConfig{}, fmt.Errorf("map %q: want an absolute pin path, name:NAME or NAME=TARGET", text)
 		}
 	}

@@ -42,7 +42,11 @@ func (b *Batch) Meta(text []byte) {
 }
 
 // Reset empties the Batch, and keeps its memory.
-func (b *Batch) Reset() { b.records, b.names, b.data = b.records[:0], b.names[:0], b.data[:0] }
+func (b *Batch) Reset() {
+	b.records = b.records[:0]
+	b.names = b.names[:0]
+	b.data = b.data[:0]
+}
 
 // ContentBytes returns the size of the encoded entries and metadata.
 func (b *Batch) ContentBytes() int { return len(b.data) }
@@ -83,17 +87,21 @@ func (s *Snapshot) AddBatch(b *Batch) {
 
 // batch appends a frame for each record.
 func (w *writer) batch(b *Batch) {
-	data, name, number := b.data, -1, uint64(0)
+	data := b.data
+	name := -1
+	number := uint64(0)
 	for _, r := range b.records {
 		isEntry := r.kind != kindMeta && r.kind != kindAllApplied
 		if isEntry && int(r.name) != name {
-			name, number = int(r.name), w.number(b.names[r.name])
+			name = int(r.name)
+			number = w.number(b.names[r.name])
 		}
 		start := w.open(r.kind)
 		if isEntry {
 			w.bytes = binary.AppendUvarint(w.bytes, number)
 		}
-		w.bytes, data = append(w.bytes, data[:r.bytes]...), data[r.bytes:]
+		w.bytes = append(w.bytes, data[:r.bytes]...)
+		data = data[r.bytes:]
 		w.seal(start)
 	}
 }

@@ -75,7 +75,8 @@ func newFrameReader(file Reader, length int64) *frameReader {
 // like an interrupted write.
 func (r *frameReader) next() (payload []byte, isTorn bool, err error) {
 	r.frame = r.frame[:0]
-	if err = r.read(frameHead); err == nil && len(r.frame) == frameHead {
+	err = r.read(frameHead)
+	if err == nil && len(r.frame) == frameHead {
 		err = r.read(int64(binary.LittleEndian.Uint32(r.frame)))
 	}
 	if err != nil {

@@ -34,7 +34,8 @@ type recordPage struct {
 }
 
 func (r *records) bytes(number int) []byte {
-	p, i := r.pages[number/pageRecords], number%pageRecords
+	p := r.pages[number/pageRecords]
+	i := number % pageRecords
 	return slices.Clip(p.data[p.starts[i]:p.starts[i+1]])
 }
 
@@ -48,7 +49,9 @@ func (r *records) entry(number int) (e crdt.Entry) {
 	member, n := binary.Uvarint(b[recordHead:])
 	keyBytes, k := binary.Uvarint(b[recordHead+n:])
 	b = b[recordHead+n+k:]
-	e.Version.Member, e.Key, e.Value = r.members[member], b[:keyBytes:keyBytes], b[keyBytes:]
+	e.Version.Member = r.members[member]
+	e.Key = b[:keyBytes:keyBytes]
+	e.Value = b[keyBytes:]
 	return e
 }
 
@@ -59,7 +62,8 @@ func (r *records) set(number int, e crdt.Entry, standing Standing) {
 		r.pages = append(r.pages, &recordPage{data: make([]byte, 0, pageRecords*len(b))})
 	}
 	r.count = max(r.count, number+1)
-	p, i := r.pages[number/pageRecords], number%pageRecords
+	p := r.pages[number/pageRecords]
+	i := number % pageRecords
 	from, to := int(p.starts[i]), int(p.starts[i+1])
 	p.data = slices.Replace(p.data, from, to, b...)
 	for later := i + 1; later <= pageRecords; later++ {
@@ -76,7 +80,8 @@ func (r *records) encode(e crdt.Entry, standing Standing) []byte {
 	member, known := r.numbers[e.Version.Member]
 	if !known {
 		member = len(r.members)
-		r.members, r.numbers[e.Version.Member] = append(r.members, e.Version.Member), member
+		r.members = append(r.members, e.Version.Member)
+		r.numbers[e.Version.Member] = member
 	}
 	b := append(r.scratch[:0], byte(standing), 0)
 	if e.Deleted {

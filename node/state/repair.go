@@ -40,7 +40,8 @@ func Replace(fs FS, id Identity, log *slog.Logger, broken error) (*Dir, error) {
 		d.unlock()
 		return nil, err
 	}
-	d.broken, d.keepBelow = broken, d.next
+	d.broken = broken
+	d.keepBelow = d.next
 	return d, nil
 }
 

@@ -35,8 +35,11 @@ func (sc *Scanner) scanChanges(ctx context.Context, m *Map, kind reconcile.Chang
 		if changes == nil || !m.State.Rechecks.Tracking() || recountsAll {
 			changes = hostmap.NewChanges(m.Kernel)
 		}
-		began, lease, visit = sc.host.Now(), r.lease(), m.Lease(sc.host.Loop.Visit)
-		if m.changesFrom = began; !kind.Extra {
+		began = sc.host.Now()
+		lease = r.lease()
+		visit = m.Lease(sc.host.Loop.Visit)
+		m.changesFrom = began
+		if !kind.Extra {
 			m.scanBegan = began
 		}
 		s = m.State.BeginChangeScan(began, report, kind)

@@ -39,7 +39,8 @@ type countingKind struct {
 
 // beginCounting returns the counting of a scan that begins now. It must run on the event loop.
 func (r *reading) beginCounting(kind countingKind) *counting {
-	m, sc := r.m, r.sc
+	m := r.m
+	sc := r.sc
 	if m.Stage != feature.Live || !m.hasCounters() {
 		return nil
 	}

@@ -30,7 +30,8 @@ func (m *Map) NoticeDelays(mode mapwatch.Mode, now int64) (insert, inPlace time.
 	if m.Stage != feature.Live {
 		return 0, 0
 	}
-	insert, inPlace = m.delays.inserts.Longest(m.ScansEvery(), now), m.delays.inPlace.Longest(m.ScansEvery(), now)
+	insert = m.delays.inserts.Longest(m.ScansEvery(), now)
+	inPlace = m.delays.inPlace.Longest(m.ScansEvery(), now)
 	if (mode == mapwatch.ModeFexit || mode == mapwatch.ModeFentry) && !m.Recovering() {
 		insert = m.delays.hooked.Longest(now)
 	}

@@ -59,7 +59,9 @@ func (m *Map) Recovering() bool { return m.Lost || m.recovering }
 // opened a kernel map for m anew, for example after a loader has replaced the map.
 func (m *Map) Rebind() {
 	m.EndLeases()
-	m.changes, m.extraWork, m.Scans.Count = nil, workTimes{}, 0
+	m.changes = nil
+	m.extraWork = workTimes{}
+	m.Scans.Count = 0
 }
 
 // EndScans ends the running scans. If the kernel map's first scan is among them, that scan will

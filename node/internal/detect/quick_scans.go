@@ -55,18 +55,21 @@ func (f *quickScans) noteInserts(view *feature.Map, r reconcile.Ready) {
 		q = &quickScanner{inserts: hostmap.NewInserts(m.Kernel), wake: make(chan struct{}, 1)}
 		f.running[m] = q
 		r := f.sc.reading(m)
-		lease, visit := r.lease(), m.Lease(f.host.Loop.Visit)
+		lease := r.lease()
+		visit := m.Lease(f.host.Loop.Visit)
 		f.host.Loop.Go(func() {
 			ctx := context.Background() // The scans need no cancellation: they stop when the event loop stops.
 			f.run(ctx, r, q, lease, visit)
 			_ = f.host.Loop.Visit(ctx, func() { delete(f.running, m) })
 		})
 	}
-	now, gap := f.host.Now(), time.Duration(0)
+	now := f.host.Now()
+	gap := time.Duration(0)
 	if isList(view) {
 		gap = meanGap(q.gap, time.Duration(now-q.inserted), len(r.Recent))
 	}
-	q.inserted, q.gap = now, gap
+	q.inserted = now
+	q.gap = gap
 	select {
 	case q.wake <- struct{}{}:
 	default:
@@ -102,7 +105,8 @@ func isDependent(m *Map) bool { return m.IdleTimeout > 0 && len(m.Links) == 0 }
 // noteRead notes, for NoticeDelays, that a quick scan has found all new keys of a map. It notes the
 // same for each linked map whose new keys that scan also finds, see travelsWith.
 func (f *quickScans) noteRead(scanned *Map, now int64) {
-	if scanned.delays.inserts.Read(now); len(scanned.Links) == 0 {
+	scanned.delays.inserts.Read(now)
+	if len(scanned.Links) == 0 {
 		return
 	}
 	for _, m := range f.sc.maps {
@@ -115,7 +119,9 @@ func (f *quickScans) noteRead(scanned *Map, now int64) {
 // period returns the time between two quick scans, or 0 if the regular scans come as often.
 func (f *quickScans) period(m *Map, q *quickScanner) time.Duration {
 	if searches := hostmap.SearchesInserts(m.Kernel); searches != m.searches { // A search and a copy of the map take very different times.
-		m.searches, m.quickWork, q.primed = searches, workTimes{}, false
+		m.searches = searches
+		m.quickWork = workTimes{}
+		q.primed = false
 	}
 	regular := max(m.ScansEvery(), time.Duration(m.took))
 	period := pace{
@@ -152,13 +158,15 @@ func (f *quickScans) run(ctx context.Context, r *reading, q *quickScanner, lease
 			}
 		case <-time.After(period - time.Duration(f.host.Now()-began)):
 		}
-		began, r.work = f.host.Now(), 0
+		began = f.host.Now()
+		r.work = 0
 		failed := f.scan(ctx, r, lease, q.inserts)
 		err = cmp.Or(failed, visit.Call(ctx, func() {
 			// The first search finds nothing, and may have to load its program. So it does not show
 			// how long searches take.
 			if q.primed || !m.searches {
-				if m.quickWork.Add(r.work); failed == nil {
+				m.quickWork.Add(r.work)
+				if failed == nil {
 					f.noteRead(m, f.host.Now())
 				}
 			}

@@ -77,10 +77,13 @@ func (r *rereadSchedule) BackOff() { r.unchanged = backOffAfter }
 func (r *rereadSchedule) Add(slot crdt.Slot, now int64) {
 	k := recentKey{Slot: slot, born: now, readAt: now}
 	if max(r.unchanged, r.counters) >= backOffAfter {
-		if r.skipped++; r.skipped < sampleOneIn || now < r.sampleAt {
+		r.skipped++
+		if r.skipped < sampleOneIn || now < r.sampleAt {
 			return
 		}
-		r.skipped, r.sampleAt, k.read = 0, now+int64(sampleEvery), sampleSkips
+		r.skipped = 0
+		r.sampleAt = now + int64(sampleEvery)
+		k.read = sampleSkips
 	}
 	for read := reads - 1; r.len >= maxKeys; read-- {
 		if len(r.queues[read]) > 0 {
@@ -115,12 +118,15 @@ func (r *rereadSchedule) Due(limit int, now int64) (due []recentKey) {
 // returns how long that change can have been unnoticed, and otherwise 0.
 func (r *rereadSchedule) Read(k recentKey, changed bool, now int64) (unnoticed time.Duration) {
 	if changed {
-		if k.changes++; k.changes == 1 {
+		k.changes++
+		if k.changes == 1 {
 			r.unchanged = max(r.unchanged-changeWorth, -maxCredit)
 			unnoticed = time.Duration(now - k.readAt)
 		}
 	}
-	switch k.read, k.readAt = k.read+1, now; {
+	k.read++
+	k.readAt = now
+	switch {
 	case k.changes > maxChanges:
 		r.counters++
 	case k.read < reads:

@@ -53,7 +53,8 @@ func (f *rereads) add(m *feature.Map, r reconcile.Ready) {
 	recent := f.ofMap[m]
 	if recent == nil {
 		recent = new(recentKeys)
-		if f.ofMap[m] = recent; isList(m) {
+		f.ofMap[m] = recent
+		if isList(m) {
 			for i := range recent {
 				recent[i].BackOff()
 			}
@@ -78,7 +79,8 @@ func (f *rereads) schedule(recent *recentKeys, now int64) {
 	if due == math.MaxInt64 || f.timerDue != 0 && f.timerDue <= due {
 		return
 	}
-	if f.timerDue = due; f.timer != nil {
+	f.timerDue = due
+	if f.timer != nil {
 		f.timer.Reset(time.Duration(due - now))
 		return
 	}
@@ -96,7 +98,8 @@ func (f *rereads) round() {
 		if recent == nil || m.Stage != feature.Live || m.Replaced {
 			continue
 		}
-		left, found := rereadLimit, false
+		left := rereadLimit
+		found := false
 		if f.sc.Capture.Backlog() || m.State.Unsettled.Len() >= feature.LookupLimit && m.State.Unsettled.Behind(now) > 0 {
 			left = 0
 		}
@@ -121,10 +124,12 @@ func (f *rereads) round() {
 // hash map can be read in batches, by a BPF program. In an LRU map, that program's lookups would
 // mark the elements as used.
 func reread(m *Map, schedule *rereadSchedule, due []recentKey, now int64) (some bool) {
-	keys, living := make([]string, 0, len(due)), due[:0]
+	keys := make([]string, 0, len(due))
+	living := due[:0]
 	for _, k := range due {
 		if key := m.State.RecentKey(k.Slot); key != nil {
-			keys, living = append(keys, string(key)), append(living, k)
+			keys = append(keys, string(key))
+			living = append(living, k)
 		}
 	}
 	for i, found := range hostmap.ContentsOf(m.Kernel, keys) {

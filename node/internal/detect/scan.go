@@ -46,7 +46,10 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 			kernel = nil
 			return
 		}
-		drained, m.Drained, lease, trustedAtStart = m.Drained, false, r.lease(), m.State.Standby.TrustsRemovals()
+		drained = m.Drained
+		m.Drained = false
+		lease = r.lease()
+		trustedAtStart = m.State.Standby.TrustsRemovals()
 		m.scanBegan = sc.host.Now()
 		began = m.scanBegan
 		s = m.State.BeginScan(began, report, drained)
@@ -121,7 +124,8 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 			}
 		}
 		if purpose == scanImport && m.Stage != feature.Leaving {
-			m.LastScan, m.changesFrom = sc.Time(), began
+			m.LastScan = sc.Time()
+			m.changesFrom = began
 			sc.Imported(ctx, m.Map)
 		}
 	})

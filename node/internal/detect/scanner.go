@@ -82,7 +82,8 @@ func (sc *Scanner) Subscribe(on *feature.Hooks) {
 // Add begins to track a new map.
 func (sc *Scanner) Add(view *feature.Map) *Map {
 	m := &Map{Map: view}
-	sc.maps, sc.byView[view] = append(sc.maps, m), m
+	sc.maps = append(sc.maps, m)
+	sc.byView[view] = m
 	sc.budget.addMaps(1)
 	return m
 }

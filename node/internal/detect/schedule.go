@@ -31,7 +31,8 @@ func (sc *Scanner) StartDue(ctx context.Context) {
 func (sc *Scanner) Hurry(view *feature.Map, until int64) {
 	m := sc.byView[view]
 	if mode := sc.Capture.Mode(m.Map); mode == mapwatch.ModeScan && until > m.awaited {
-		if m.awaited = until; m.outdated(sc.host.Now()) {
+		m.awaited = until
+		if m.outdated(sc.host.Now()) {
 			sc.start(context.Background(), m) // The scan needs no cancellation: it stops when the event loop stops.
 		}
 	}
@@ -57,7 +58,8 @@ func (sc *Scanner) startExtra(ctx context.Context, m *Map) {
 	sc.host.Loop.Go(func() {
 		err := sc.scanChanges(ctx, m, kind, nil) // The next regular scan reports an unreadable map.
 		_ = sc.host.Loop.Visit(ctx, func() {
-			if m.running = false; err == nil {
+			m.running = false
+			if err == nil {
 				m.LastScan = sc.Time()
 			}
 			if m.wanted || m.requested != nil || m.Lost || m.outdated(sc.host.Now()) {
@@ -72,16 +74,23 @@ func (sc *Scanner) start(ctx context.Context, m *Map) {
 	if !m.mayStart() {
 		return
 	}
-	m.running, m.recovering, m.Lost = true, m.Lost, false
-	now, purpose, request := sc.host.Now(), scanCompare, m.requested
-	if m.requested = nil; request != nil && request.full {
+	m.running = true
+	m.recovering = m.Lost
+	m.Lost = false
+	now := sc.host.Now()
+	purpose := scanCompare
+	request := m.requested
+	m.requested = nil
+	if request != nil && request.full {
 		purpose = scanRequested
 	}
 	brought := purpose == scanCompare && (request != nil || m.awaited > m.scanBegan)
-	if m.Scans.Early = brought && now-m.regular < int64(m.ScansEvery()); !m.Scans.Early {
+	m.Scans.Early = brought && now-m.regular < int64(m.ScansEvery())
+	if !m.Scans.Early {
 		m.regular = now
 	}
-	full, kind := purpose == scanRequested || sc.needsFullScan(m, request != nil, now), reconcile.ChangeScan{Horizon: m.fullEvery()}
+	full := purpose == scanRequested || sc.needsFullScan(m, request != nil, now)
+	kind := reconcile.ChangeScan{Horizon: m.fullEvery()}
 	m.reconfigured = false
 	sc.host.Loop.Go(func() {
 		var err error
@@ -95,7 +104,9 @@ func (sc *Scanner) start(ctx context.Context, m *Map) {
 		}
 		var later []func(context.Context)
 		_ = sc.reading(m).call(ctx, func() {
-			m.running, m.recovering, m.wanted = false, false, false
+			m.running = false
+			m.recovering = false
+			m.wanted = false
 			if err == nil {
 				m.LastScan, m.took = sc.Time(), sc.host.Now()-m.scanBegan
 				if !m.Scans.Early {

@@ -96,7 +96,9 @@ func (m *Map) HostShape() mapwatch.Shape {
 	}
 	shape := m.Kernel.Shape()
 	host := m.Kernel.Watched()[0].Shape()
-	shape.KeyBytes, shape.ValueBytes, shape.MaxEntries = host.KeyBytes, host.ValueBytes, hostmap.MaxEntries(m.Kernel)
+	shape.KeyBytes = host.KeyBytes
+	shape.ValueBytes = host.ValueBytes
+	shape.MaxEntries = hostmap.MaxEntries(m.Kernel)
 	return shape
 }
 
