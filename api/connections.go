@@ -143,7 +143,8 @@ func oldestOfLargestGroup(conns []*boundedConn) (oldest *boundedConn) {
 		}
 		size := sizes[c.group]
 		if size > largest || (size == largest && c.since.Before(oldest.since)) {
-			oldest, largest = c, size
+			oldest = c
+			largest = size
 		}
 	}
 	return oldest

@@ -79,7 +79,8 @@ func (s *Server) putEntry(n editor, w http.ResponseWriter, r *http.Request) {
 			return report, fmt.Errorf("the entry in the body is deleted: send it to delete; %w", node.ErrInput)
 		}
 		if body != nil {
-			if key, value, err = s.textsOf(ctx, name, body.Key, body.Value); err != nil {
+			key, value, err = s.textsOf(ctx, name, body.Key, body.Value)
+			if err != nil {
 				return report, err
 			}
 			ctx = edit.WithLifetime(ctx, edit.Lifetime{Written: body.Time, Expires: body.Expires})
@@ -95,7 +96,8 @@ func (s *Server) deleteEntry(n editor, w http.ResponseWriter, r *http.Request) {
 	}
 	s.writeEntry(w, r, wait, func(ctx context.Context, name string, body *inspect.TypedEntry) (report node.WriteReport, err error) {
 		if body != nil {
-			if key, _, err = s.textsOf(ctx, name, body.Key, nil); err != nil {
+			key, _, err = s.textsOf(ctx, name, body.Key, nil)
+			if err != nil {
 				return report, err
 			}
 		}
@@ -207,7 +209,8 @@ func (s *Server) loadEntries(n editor, w http.ResponseWriter, r *http.Request) {
 	if !ok {
 		return
 	}
-	deadline, controller := time.Now().Add(longTimeout+waiter.longest()), http.NewResponseController(w)
+	deadline := time.Now().Add(longTimeout + waiter.longest())
+	controller := http.NewResponseController(w)
 	_ = controller.SetReadDeadline(deadline) // A connection without deadlines has no timeouts either.
 	_ = controller.SetWriteDeadline(deadline.Add(writeTimeout))
 	ctx, cancel := context.WithDeadline(r.Context(), deadline)
@@ -335,7 +338,8 @@ func (c Client) Load(ctx context.Context, mapName string, file io.Reader, o node
 		if err := r.failure(line); err != nil {
 			return a, err
 		}
-		if a, err = answerOf[node.WriteReport](r, append(line, '\n')); err != nil || !a.Value.Partial {
+		a, err = answerOf[node.WriteReport](r, append(line, '\n'))
+		if err != nil || !a.Value.Partial {
 			return a, err
 		}
 		if o.Progress != nil {

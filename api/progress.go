@@ -34,7 +34,8 @@ func progressing(limit time.Duration, h http.HandlerFunc) http.HandlerFunc {
 			_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(limit + writeTimeout))
 		}
 		extend()
-		wanted, sent := r.Header.Get(progressHeader) != "" && r.ProtoAtLeast(1, 1), time.Now()
+		wanted := r.Header.Get(progressHeader) != "" && r.ProtoAtLeast(1, 1)
+		sent := time.Now()
 		h(w, r.WithContext(fanout.Observe(ctx, func(p fanout.Progress) {
 			renew()
 			extend()

@@ -52,17 +52,20 @@ func parseQuery(raw string) (q inspect.Query, err error) {
 		return q, fmt.Errorf("the query is malformed: %w: percent-encode its values", err)
 	}
 	q = inspect.Query{Text: values.Get("q"), Writer: values.Get("writer"), Backward: values.Has("before"), Limit: defaultPageEntries}
-	if q.Tombstones, err = wantsTombstones(values); err != nil {
+	q.Tombstones, err = wantsTombstones(values)
+	if err != nil {
 		return q, err
 	}
 	if q.Backward && values.Has("after") {
 		return q, errors.New("after and before exclude each other: give one of them")
 	}
-	if q.Cursor, err = hex.DecodeString(values.Get("after") + values.Get("before")); err != nil {
+	q.Cursor, err = hex.DecodeString(values.Get("after") + values.Get("before"))
+	if err != nil {
 		return q, errors.New("the cursor is not hex: give after the value of next, or before the value of previous")
 	}
 	if text := values.Get("limit"); text != "" {
-		if q.Limit, err = strconv.Atoi(text); err != nil || q.Limit < 1 || q.Limit > maxPageEntries {
+		q.Limit, err = strconv.Atoi(text)
+		if err != nil || q.Limit < 1 || q.Limit > maxPageEntries {
 			return q, fmt.Errorf("limit=%s: want a number from 1 to %d", text, maxPageEntries)
 		}
 	}

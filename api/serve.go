@@ -53,20 +53,29 @@ func Serve(ctx context.Context, n *node.Node, address string, operators ...strin
 
 // setNode fills in the settings that a node.Config has.
 func (c *Config) setNode(n node.Config) {
-	c.Node, c.Cluster, c.Zone, c.Bind = n.Node, n.Cluster, n.Zone, n.Bind.String()
+	c.Node = n.Node
+	c.Cluster = n.Cluster
+	c.Zone = n.Zone
+	c.Bind = n.Bind.String()
 	if n.Advertise.IsValid() {
 		c.Advertise = n.Advertise.String()
 	}
 	c.Join, c.Local = append([]string{}, n.Join...), append([]string{}, n.Local...)
 	c.Keyring.Keys = len(n.Keyring)
-	c.Capture, c.CapturePins, c.StateDir = n.Capture, n.CapturePins, n.StateDir
+	c.Capture = n.Capture
+	c.CapturePins = n.CapturePins
+	c.StateDir = n.StateDir
 	c.ScanInterval = n.ScanInterval.String()
 	if n.ScanInterval == 0 {
 		c.ScanInterval = "30s, 1s where scan is the capture"
 	}
-	c.SyncInterval, c.MaxClockSkew = n.SyncInterval.String(), n.MaxClockSkew.String()
-	c.TombstoneMinAge, c.ForgetAfter = n.TombstoneMinAge.String(), n.ForgetAfter.String()
-	c.Maps, c.MapFields, c.MapTypes = nil, make(map[string]string), make(map[string]string)
+	c.SyncInterval = n.SyncInterval.String()
+	c.MaxClockSkew = n.MaxClockSkew.String()
+	c.TombstoneMinAge = n.TombstoneMinAge.String()
+	c.ForgetAfter = n.ForgetAfter.String()
+	c.Maps = nil
+	c.MapFields = make(map[string]string)
+	c.MapTypes = make(map[string]string)
 	c.MapProfiles = make(map[string]string)
 	for _, m := range n.Maps {
 		c.Maps = append(c.Maps, fmt.Sprintf("%s=%s,%s", m.Name, m.Target, m.Text()))

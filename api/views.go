@@ -21,7 +21,8 @@ var _ viewer = (*node.Node)(nil)
 
 // convergence answers with all views if the Node cannot limit them, as an agent before 0.7.0 does.
 func (s *Server) convergence(w http.ResponseWriter, r *http.Request) {
-	query, ask := r.URL.Query(), s.node.Views
+	query := r.URL.Query()
+	ask := s.node.Views
 	if n, can := s.node.(viewer); can && (query.Has("member") || query.Has("rows")) {
 		rows, err := viewRows(query)
 		if err != nil {

@@ -55,7 +55,8 @@ func (s *Server) watch(w http.ResponseWriter, r *http.Request) {
 					return err
 				}
 			}
-			if lost += c.Lost; !wants(c.Key) {
+			lost += c.Lost
+			if !wants(c.Key) {
 				return nil
 			}
 			c.Lost, lost = lost, 0

@@ -12,17 +12,24 @@ import (
 func Large(size int) node.Status {
 	s := Well()
 	well := s.Members[1]
-	s.InSync, s.Members = false, s.Members[:1]
+	s.InSync = false
+	s.Members = s.Members[:1]
 	for i := 2; i <= size; i++ {
 		m := well
-		m.Node, m.Addr = fmt.Sprint("lb-", i), fmt.Sprintf("[2001:db8::%x]:7946", i)
-		m.Name, m.Zone = m.Node+"-"+m.BootID, []string{"east", "west"}[i%2]
+		m.Node = fmt.Sprint("lb-", i)
+		m.Addr = fmt.Sprintf("[2001:db8::%x]:7946", i)
+		m.Name = m.Node + "-" + m.BootID
+		m.Zone = []string{"east", "west"}[i%2]
 		m.LastSync = Now().Add(-time.Duration(i%100) * time.Second)
 		switch {
 		case i%3 == 0:
-			m.State, m.InSync, m.Absent, m.WhyNot = "dead", false, true, []string{"is dead"}
+			m.State = "dead"
+			m.InSync = false
+			m.Absent = true
+			m.WhyNot = []string{"is dead"}
 		case i%10 == 0:
-			m.InSync, m.Missing = false, []node.Missing{{Map: "flows", Waiting: i}}
+			m.InSync = false
+			m.Missing = []node.Missing{{Map: "flows", Waiting: i}}
 			m.WhyNot = []string{fmt.Sprintf("lacks %d of the entries in map flows", i)}
 		}
 		s.Members = append(s.Members, m)

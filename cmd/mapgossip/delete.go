@@ -42,7 +42,9 @@ func (t *types) checkStrictKey(text string) error {
 	if t.failed != nil {
 		return t.failed
 	}
-	declared, shape, by := t.declared(), t.shape(), cmp.Or(t.about.KeyLayout, &layout.Layout{})
+	declared := t.declared()
+	shape := t.shape()
+	by := cmp.Or(t.about.KeyLayout, &layout.Layout{})
 	if prefix, _ := declared.ReadPrefix(text, &shape); prefix != prefix.Masked() {
 		return strictRefusal(fmt.Sprintf("key %q: the prefix has host bits", text))
 	}

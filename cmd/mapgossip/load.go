@@ -33,9 +33,11 @@ func loadCommand() command {
 
 // runLoad sends a list or a dump to the agent, which writes its entries.
 func runLoad(ctx context.Context, c *call) (err error) {
-	name, file := c.flags.Arg(0), os.Stdin
+	name := c.flags.Arg(0)
+	file := os.Stdin
 	if path := c.flags.Arg(1); path != "-" {
-		if file, err = os.Open(path); err != nil {
+		file, err = os.Open(path)
+		if err != nil {
 			return config.Usage(fmt.Errorf("%w: name a readable file, or - for standard input", err))
 		}
 		defer file.Close()
@@ -54,13 +56,15 @@ func runLoad(ctx context.Context, c *call) (err error) {
 		Typed:    c.Text("typed") == "true",
 		Progress: func(r node.WriteReport) { latest.Store(&r) },
 	}
-	if o.Except, err = c.exceptions(); err != nil {
+	o.Except, err = c.exceptions()
+	if err != nil {
 		return config.Usage(err)
 	}
 	if err := c.awaitMap(ctx, c.flags.Arg(0)); err != nil {
 		return err
 	}
-	if o.Value, err = c.types(name).valueForAgent(ctx, c.Text("value"), c.warnOrRefuse); err != nil {
+	o.Value, err = c.types(name).valueForAgent(ctx, c.Text("value"), c.warnOrRefuse)
+	if err != nil {
 		return err
 	}
 	stop := progress(c.stderr, onTerminal(c.stderr) && !onTerminal(file), func(passed time.Duration) string {
@@ -84,7 +88,8 @@ func (c *call) exceptions() (string, error) {
 	var all []string
 	for _, value := range c.List("except") {
 		for word := range strings.SplitSeq(value, ",") {
-			if word = strings.TrimSpace(word); word == "members" || keytext.ParsePrefix(word).IsValid() {
+			word = strings.TrimSpace(word)
+			if word == "members" || keytext.ParsePrefix(word).IsValid() {
 				all = append(all, word)
 				continue
 			}

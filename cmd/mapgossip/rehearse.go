@@ -82,7 +82,8 @@ func revise(ctx context.Context, agent api.Client, hosts []node.Rehearsal) {
 		if err != nil { // the agent is of a later version
 			return
 		}
-		m.Fields, m.Types = config.Value.MapFields[m.Target], config.Value.MapTypes[m.Target]
+		m.Fields = config.Value.MapFields[m.Target]
+		m.Types = config.Value.MapTypes[m.Target]
 		m.ProfileText = config.Value.MapProfiles[m.Profile]
 		configured = append(configured, m)
 	}
@@ -142,9 +143,12 @@ func writeRehearsal(w io.Writer, r node.Rehearsal, p palette) {
 	switch {
 	case r.OK || r.GoOn < r.Total:
 	case r.Verdict == rehearsal.No: // no obstacle knows how many connections it harms
-		result, after, end = "the failover would be unsafe", "", ":"
+		result = "the failover would be unsafe"
+		after = ""
+		end = ":"
 		if gone {
-			when, result = r.Host+" is gone, and ", "the failover is unsafe"
+			when = r.Host + " is gone, and "
+			result = "the failover is unsafe"
 		}
 	default:
 		end = ", but:"
@@ -223,7 +227,8 @@ func unsharedLines(questions []node.Question) []string {
 	var each, names, items []string
 	for _, q := range questions {
 		_, line, _ := strings.Cut(q.Text, cause)
-		each, names = append(each, "  map "+q.Map+":"+line), append(names, q.Map)
+		each = append(each, "  map "+q.Map+":"+line)
+		names = append(names, q.Map)
 		if len(q.Settings) == 1 && strings.HasPrefix(q.Settings[0], "local: [") {
 			items = append(items, q.Settings[0][len("local: ["):len(q.Settings[0])-1])
 		}
@@ -240,7 +245,8 @@ func choiceOf(q node.Question) (name string, kinds []string) {
 	for _, line := range q.Settings {
 		of, kind, _ := strings.Cut(line, ": ")
 		if of != name {
-			name, kinds = of, nil
+			name = of
+			kinds = nil
 		}
 		kinds = append(kinds, kind)
 	}
@@ -255,7 +261,8 @@ func choiceLine(alike []node.Question) string {
 	separator := "; likewise "
 	for _, q := range alike[1:] {
 		name, _ := choiceOf(q)
-		line, separator = line+separator+name, ", "
+		line = line + separator + name
+		separator = ", "
 	}
 	if first.Values == "" {
 		return "map " + first.Map + ": " + line

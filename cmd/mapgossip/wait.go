@@ -80,7 +80,8 @@ func (c *call) status(ctx context.Context, ask statusQuery, obstacles func(api.S
 		if err != nil && ctx.Err() != nil && previous != nil {
 			return *previous, nil
 		}
-		if previous = nil; err == nil {
+		previous = nil
+		if err == nil {
 			previous = &a
 			found := obstacles(a.Value)
 			if len(found) == 0 {
