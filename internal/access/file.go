@@ -94,13 +94,15 @@ func (p permissions) grant(a account, bit uint32) bool {
 		return p.mode>>6&bit != 0
 	}
 	masked := p.mode >> 3 & bit
-	inGroup, groupBits := false, uint32(0)
+	inGroup := false
+	groupBits := uint32(0)
 	for _, e := range p.acl {
 		switch {
 		case e.tag == tagUser && e.id == a.uid:
 			return e.bits&masked != 0
 		case e.tag == tagOwningGroup && slices.Contains(a.groups, p.gid), e.tag == tagGroup && slices.Contains(a.groups, e.id):
-			inGroup, groupBits = true, groupBits|e.bits
+			inGroup = true
+			groupBits |= e.bits
 		}
 	}
 	if inGroup {

@@ -39,7 +39,10 @@ type followedEntry struct {
 }
 
 // ForgetPurpose starts the judgement anew, because another program may use the map.
-func (m *Monitor) ForgetPurpose() { m.changes, m.judgement = changes{}, sample.Judgement{} }
+func (m *Monitor) ForgetPurpose() {
+	m.changes = changes{}
+	m.judgement = sample.Judgement{}
+}
 
 // Follow notes how the followed entries have changed, and follows more of the changed entries that
 // the member self has written.
@@ -57,7 +60,8 @@ func (m *Monitor) Follow(store *crdt.Store, changed []crdt.Slot, self string) {
 			if e.Version.Member == self && !e.Deleted && len(was.value) > 0 {
 				was.before, was.after = append(was.before[:0], was.value...), append(was.after[:0], e.Value...)
 			}
-			was.value, was.unsampled = append(was.value[:0], e.Value...), true
+			was.value = append(was.value[:0], e.Value...)
+			was.unsampled = true
 		}
 	}
 	for _, slot := range changed[:min(len(changed), followedEntries)] {
@@ -88,7 +92,8 @@ func (m *Monitor) Tick(config option.MapConfig, shape mapwatch.Shape, newSampler
 	if !has || weightOf(j) <= weightOf(m.judgement) {
 		return advice, false
 	}
-	m.judgement, m.types = j, withoutSamples(c.sampler.samples)
+	m.judgement = j
+	m.types = withoutSamples(c.sampler.samples)
 	mayBeLimit := j.Start != "" || j.Limit.Purpose != sample.Connections
 	if j.Limit.Sure || !mayBeLimit {
 		*c = changes{ended: true}
@@ -127,7 +132,9 @@ func (c *changes) sample(newSampler func() *Sampler) (due bool) {
 			c.sampler = newSampler()
 		}
 		c.sampler.addEntry(e)
-		e.after, e.unsampled, e.busy = e.after[:0], false, true
+		e.after = e.after[:0]
+		e.unsampled = false
+		e.busy = true
 	}
 	c.ticks++
 	if c.ticks%judgedTicks != 0 {

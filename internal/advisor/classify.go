@@ -19,7 +19,8 @@ const ofEachCPU = "statistics or scratch space of each CPU"
 
 func newCandidate(o *observation) *candidate {
 	c := &candidate{observation: o, Proposal: Proposal{Because: make(map[string]string), Withheld: make(map[string]string)}}
-	c.Name, c.Target = option.NameOf(o.target), o.target
+	c.Name = option.NameOf(o.target)
+	c.Target = o.target
 	if t, err := mapwatch.ParseTarget(strings.TrimSuffix(o.target, "/*")); err == nil && t.Path == "" {
 		c.Name = cmp.Or(o.shape.Name, t.Name, "map")
 	}
@@ -64,7 +65,9 @@ func (c *candidate) classifyBySamples() {
 	life := c.samples.Life(c.Advice)
 	c.Why, c.Shared = c.whyShared(life)
 	if c.chosen {
-		c.Shared, c.Questions = true, nil // The questions so far ask whether to share the map, which the user has decided.
+		// The questions so far ask whether to share the map, which the user has decided.
+		c.Shared = true
+		c.Questions = nil
 	}
 	if c.Shared {
 		c.askGaps(life)
@@ -150,7 +153,8 @@ func (c *candidate) whyShared(life sample.Life) (why string, isState bool) {
 func (c *candidate) countEverywhere() {
 	counts := slices.Clone(c.Advice.Fields)
 	for i, f := range counts {
-		counts[i].Field, counts[i].Reason = schema.Field{Name: f.Name, Kind: schema.Count, Up: true}, "programs count there, so each host has the sum of all"
+		counts[i].Field = schema.Field{Name: f.Name, Kind: schema.Count, Up: true}
+		counts[i].Reason = "programs count there, so each host has the sum of all"
 	}
 	isPerCPUHash := c.shape.Type == mapwatch.TypePerCPUHash || c.shape.Type == mapwatch.TypeLRUPerCPUHash
 	if !c.samples.NoCounts && isPerCPUHash && sample.Fits(c.samples, counts...) {
@@ -194,7 +198,8 @@ func (c *candidate) setField(f sample.Advised) {
 }
 
 func (c *candidate) proposePerCPU() {
-	switch c.PerCPU = PerCPUFor(c.samples, c.Advice); c.PerCPU {
+	c.PerCPU = PerCPUFor(c.samples, c.Advice)
+	switch c.PerCPU {
 	case option.PerCPUSame:
 		c.explain("percpu", "apart from local fields, all CPUs had the same value, so the agent writes it to all CPUs")
 	case option.PerCPUSum:

@@ -14,7 +14,9 @@ import (
 
 // withhold marks a map as not shared, but keeps its options as a proposal for the user to confirm.
 func (c *candidate) withhold(why string) {
-	c.Shared, c.Unconfirmed, c.Why = false, true, why
+	c.Shared = false
+	c.Unconfirmed = true
+	c.Why = why
 }
 
 // withholdHarmful withholds a shared map in which the agent's writes could stop a timer, or mix the

@@ -67,8 +67,10 @@ func (c *candidate) linkTo(to *candidate) {
 		return
 	}
 	if !to.Shared {
-		to.Why, to.Questions = "state: elements of "+c.Name+" refer to it", nil
-		if to.share(life); !to.Shared {
+		to.Why = "state: elements of " + c.Name + " refer to it"
+		to.Questions = nil
+		to.share(life)
+		if !to.Shared {
 			return
 		}
 	}

@@ -184,7 +184,9 @@ func shareTimeouts(all []*candidate) {
 				if !keeper.keeps(kept) || kept.IdleTimeout >= keeper.IdleTimeout {
 					continue
 				}
-				kept.IdleTimeout, kept.Deletes, changed = keeper.IdleTimeout, "", true
+				kept.IdleTimeout = keeper.IdleTimeout
+				kept.Deletes = ""
+				changed = true
 				if kept.Refresh >= option.RefreshFor(kept.IdleTimeout) {
 					kept.Refresh = 0
 				}
@@ -198,7 +200,8 @@ func shareTimeouts(all []*candidate) {
 // withdrawTimer removes the option timer from a map that other maps refer to. The timer would
 // delete elements that connections in those maps still use.
 func (c *candidate) withdrawTimer() {
-	if delete(c.Withheld, "timer"); c.Timer != 0 {
+	delete(c.Withheld, "timer")
+	if c.Timer != 0 {
 		c.Timer = 0
 		c.ask("a bpf_timer deletes its elements, and elements of another map refer to them: after a failover they expire by idle-timeout")
 	}

@@ -30,7 +30,8 @@ func newSamples(m TypedMap, types string) (_ *sample.Watched, err error) {
 	key, value := m.Layouts()
 	if types != "" {
 		var k, v layout.Layout
-		if k, v, err = option.FileTypes(types, shape); err == nil {
+		k, v, err = option.FileTypes(types, shape)
+		if err == nil {
 			key, value = k, v
 		}
 	}
@@ -77,7 +78,8 @@ func (s *Sampler) add(keys, values []byte, n int, ago time.Duration) error {
 // field, or a doubtful one. wrong names the fields that are declared as times although programs use
 // them as durations.
 func (s *Sampler) Compare(uses []code.Use) (missing []sample.Advised, wrong []string) {
-	if s.samples.Uses = sample.UsesOf(uses, s.ID); s.add(nil, nil, 0, 0) != nil {
+	s.samples.Uses = sample.UsesOf(uses, s.ID)
+	if s.add(nil, nil, 0, 0) != nil {
 		return nil, nil
 	}
 	return s.samples.Compare(s.fields)
@@ -248,6 +250,8 @@ func (m *Monitor) Decide(missing []schema.Field) (found bool) {
 	if m.decided {
 		return false
 	}
-	m.idle, m.decided, m.missing = nil, true, missing
+	m.idle = nil
+	m.decided = true
+	m.missing = missing
 	return len(missing) > 0
 }

@@ -16,7 +16,8 @@ func proposeNumbers(all []*candidate) {
 		if table.Shared || table.Unconfirmed || table.allocates || table.samples == nil || table.Globals || table.shape.IsPerCPU() || !code.Affects(table.samples.Uses, table.ID) {
 			continue
 		}
-		translated, open := false, false
+		translated := false
+		open := false
 		for _, c := range all {
 			if !c.Shared || c.samples == nil {
 				continue
@@ -35,7 +36,9 @@ func proposeNumbers(all []*candidate) {
 			}
 		}
 		if translated && !open {
-			table.numbered, table.Why, table.Questions = true, isNumbered, nil
+			table.numbered = true
+			table.Why = isNumbered
+			table.Questions = nil
 		}
 	}
 }

@@ -25,7 +25,8 @@ func proposeFree(all []*candidate) {
 		}
 		c.Free = strings.Join(c.allocators, "\n")
 		if err := option.CheckFree(c.MapConfig); err != nil {
-			c.Free, c.allocators = "", nil
+			c.Free = ""
+			c.allocators = nil
 			c.ask("its elements have ports that were free, and the option for that would be wrong: %v", err)
 			continue
 		}
@@ -47,7 +48,8 @@ func proposeFreeLists(all []*candidate) {
 				continue
 			}
 			if t, is := c.takesFrom(list.observation); is && (user == nil || t.Compare(taken) < 0) {
-				user, taken = c, t
+				user = c
+				taken = t
 			}
 		}
 		if user == nil && list.samples == nil && !list.pool.IsEmpty() {
@@ -60,7 +62,10 @@ func proposeFreeLists(all []*candidate) {
 		case len(taken.Unclear) > 0:
 			list.ask("new elements of %s allocate from this map, but too few had %s to tell how. Run this again while more such connections begin", user.Name, strings.Join(taken.Unclear, " or "))
 		default:
-			list.Shared, list.Unconfirmed, list.Questions, list.allocates = false, false, nil, true
+			list.Shared = false
+			list.Unconfirmed = false
+			list.Questions = nil
+			list.allocates = true
 			list.Why = "a free list: new elements of " + user.Name + " allocate from it"
 			user.allocators = append(user.allocators, freeListText(list.Target, taken))
 			if mark := list.markBeside(taken); mark != "" {
@@ -83,7 +88,9 @@ func (c *candidate) takerByCode(all []*candidate) (user *candidate, t sample.Tak
 			if user != nil || !option.HasPlainKeys(o.shape) || slices.ContainsFunc(o.samples.Uses, rival) {
 				return nil, sample.Taken{}
 			}
-			if user, t.Port = o, u.Member.String(); u.Swapped {
+			user = o
+			t.Port = u.Member.String()
+			if u.Swapped {
 				t.Port = "ntohs(" + t.Port + ")"
 			}
 		}
@@ -105,7 +112,8 @@ func freeListText(target string, t sample.Taken) string {
 
 // takesFrom finds the bytes of the map's new elements that programs take from a free list.
 func (o *observation) takesFrom(list *observation) (t sample.Taken, is bool) {
-	if t, is = o.samples.Takes(list.pool); !is || list.markBeside(t) != "" {
+	t, is = o.samples.Takes(list.pool)
+	if !is || list.markBeside(t) != "" {
 		if beside, is := o.samples.TakesBeside(list.pool); is {
 			return beside, true
 		}
@@ -163,17 +171,22 @@ func proposeHostCounters(all []*candidate) {
 			}
 			found, rest := c.samples.HandsOut(o.samples)
 			if len(found) > 0 && (user == nil || found[0].InKey() && !counters[0].InKey()) {
-				user, counters, c.Advice = o, found, sample.Advice{Fields: rest}
+				user = o
+				counters = found
+				c.Advice = sample.Advice{Fields: rest}
 			}
 		}
 		if user == nil {
 			continue
 		}
-		c.Why, c.Questions = "a port counter: new elements of "+user.Name+" allocate from it", nil
+		c.Why = "a port counter: new elements of " + user.Name + " allocate from it"
+		c.Questions = nil
 		// An array element that changes from 0 looks like an insert, so classify may have marked
 		// the map as shared.
-		c.Shared, c.allocates = false, true
-		if c.Unconfirmed = slices.ContainsFunc(counters, func(r sample.Round) bool { return r.From == "" }); !c.Unconfirmed {
+		c.Shared = false
+		c.allocates = true
+		c.Unconfirmed = slices.ContainsFunc(counters, func(r sample.Round) bool { return r.From == "" })
+		if !c.Unconfirmed {
 			for _, r := range counters {
 				user.allocators = append(user.allocators, counterText(c.Target, r))
 			}
@@ -245,7 +258,8 @@ func proposeSubscriberCounters(all []*candidate) {
 				continue
 			}
 			if r, is := c.samples.GoesRound(o.samples, c.has, o.has); is && (user == nil || r.InKey() && !counter.InKey()) {
-				user, counter = o, r
+				user = o
+				counter = r
 			}
 		}
 		line := func(r sample.Round) string { return counterText(c.Target, r) + " of " + cmp.Or(r.Of, "KEY") }
@@ -258,7 +272,8 @@ func proposeSubscriberCounters(all []*candidate) {
 			c.ask("%s is a port counter, but the first and the last port are not known. Give %s this line, or new connections can get ports in use: 'free: %s' (docs/maps.md)", counter.At, user.Name, line(counter))
 		default:
 			user.allocators = append(user.allocators, line(counter))
-			if c.allocates = true; c.Shared {
+			c.allocates = true
+			if c.Shared {
 				c.setField(sample.Advised{Field: schema.Field{Name: counter.At, Kind: schema.Local, Initial: true},
 					Reason: "a port counter: new elements of " + user.Name + " allocate from it"})
 			}

@@ -63,7 +63,8 @@ func (k portKeys) takenSince(ctx context.Context, m mapwatch.Map, view *host.Vie
 	if k.has == nil {
 		return nil
 	}
-	now, shape := readPortKeys(ctx, m, view), m.Shape()
+	now := readPortKeys(ctx, m, view)
+	shape := m.Shape()
 	var taken []string
 	for port, has := range now.has {
 		if has != k.has[port] && has == shape.IsArray() {

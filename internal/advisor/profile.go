@@ -47,13 +47,17 @@ func ProposeProfiles(kernel mapwatch.Kernel, all []Proposal) (revised []Proposal
 			}
 			switch {
 			case known.Suggest == profile.Mention && misfit == nil:
-				p.Why, p.Key = p.Why+"; "+seeNotes(known), m.Options["key"]
+				p.Why = p.Why + "; " + seeNotes(known)
+				p.Key = m.Options["key"]
 			case known.Suggest == profile.Mention:
 			case misfit != nil:
-				p.Shared, p.Unconfirmed, p.Why = false, true, "it may belong to a version that profile "+known.Name+" does not know"
+				p.Shared = false
+				p.Unconfirmed = true
+				p.Why = "it may belong to a version that profile " + known.Name + " does not know"
 				p.ask("profile %s does not fit: %v", known.Name, misfit)
 			default:
-				found, revised = append(found, known), append(revised, withProfile(p, known, m))
+				found = append(found, known)
+				revised = append(revised, withProfile(p, known, m))
 				for _, t := range m.Tables {
 					d, _ := kernel.Describe(t.Name) // No error is expected, because FitsTables has just opened the table.
 					tables[d.ID] = true
@@ -72,7 +76,9 @@ func ProposeProfiles(kernel mapwatch.Kernel, all []Proposal) (revised []Proposal
 		case local >= 0:
 			p = Proposal{MapConfig: p.MapConfig, Why: "each host has its own, says profile " + found[local].Name}
 		case p.Shared && len(found) > 0:
-			p.Shared, p.Unconfirmed, p.Why = false, true, "profile "+found[0].Name+" does not have it"
+			p.Shared = false
+			p.Unconfirmed = true
+			p.Why = "profile " + found[0].Name + " does not have it"
 			p.Questions = []string{"share it only if it belongs to another program, or to a feature that the profile does not cover"}
 		}
 		revised = append(revised, p)
@@ -87,9 +93,12 @@ func seeNotes(p profile.Profile) string {
 // withProfile returns the proposal for a map that matches the entry m of a profile.
 func withProfile(was Proposal, known profile.Profile, m profile.Map) Proposal {
 	p := Proposal{Shared: true, Why: known.Program, Because: map[string]string{"profile": seeNotes(known)}, Withheld: make(map[string]string)}
-	p.Name, p.Target, p.Profile = was.Name, was.Target, known.Name
+	p.Name = was.Name
+	p.Target = was.Target
+	p.Profile = known.Name
 	if known.Suggest == profile.Ask {
-		p.Shared, p.Unconfirmed = false, true
+		p.Shared = false
+		p.Unconfirmed = true
 		p.ask("if these connections should survive this host, use profile %s", known.Name)
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.Needs)) {

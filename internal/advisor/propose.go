@@ -157,7 +157,8 @@ func proposeRules(all []*candidate) {
 		return
 	}
 	for _, c := range rules {
-		c.used, c.Questions = false, slices.Clone(c.Advice.Doubts)
+		c.used = false
+		c.Questions = slices.Clone(c.Advice.Doubts)
 		delete(c.Withheld, "idle-timeout")
 		c.Why = "rules: programs look them up, and add none"
 		if c.Refresh > 0 {

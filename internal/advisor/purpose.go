@@ -59,7 +59,8 @@ func adviceFor(j sample.Judgement, c option.MapConfig, shape mapwatch.Shape) (f 
 	const ownMap = "no option prevents that, so let the program keep its bans in a map of their own"
 	switch {
 	case j.Ban != "" && f.Evidence == "":
-		f.Evidence, f.Remedy = j.Ban+liftable, ownMap
+		f.Evidence = j.Ban + liftable
+		f.Remedy = ownMap
 	case j.Ban != "":
 		f.Remedy += ". " + j.Ban + liftable + ": " + ownMap
 	}
@@ -156,7 +157,8 @@ func (c *candidate) askCounters() {
 	j := c.judgement
 	j.Counters = open(slices.DeleteFunc(fields, isPlainLocal))
 	if j.Limit.Purpose != sample.Connections { // askLimit has named the ban.
-		j.Limit, j.Ban = sample.Limit{}, ""
+		j.Limit = sample.Limit{}
+		j.Ban = ""
 	}
 	advice, has := adviceFor(j, c.MapConfig, c.shape)
 	switch {

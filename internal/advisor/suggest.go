@@ -119,17 +119,20 @@ func closeAll(all []observation) {
 func observe(ctx context.Context, kernel mapwatch.Kernel, view *host.View, all []observation, targets []string, types string, duration time.Duration) error {
 	w := newWatcher(view)
 	defer w.closeQueues()
-	watched, ports := make([]*watchedMap, len(all)), make([]portKeys, len(all))
+	watched := make([]*watchedMap, len(all))
+	ports := make([]portKeys, len(all))
 	var typesErr error // typesErr says why the types file does not describe some map.
 	var ids []uint32   // ids has the IDs of the maps that were opened.
 	for i, target := range targets {
 		o := &all[i]
 		o.target = target
-		if o.Description, o.err = kernel.Describe(target); o.Frozen && !o.chosen {
+		o.Description, o.err = kernel.Describe(target)
+		if o.Frozen && !o.chosen {
 			continue
 		}
 		var opened []mapwatch.Map
-		if opened, o.err = o.open(kernel); o.err != nil && o.chosen {
+		opened, o.err = o.open(kernel)
+		if o.err != nil && o.chosen {
 			return o.err
 		} else if o.err != nil {
 			o.pool = w.addQueue(kernel, target)
@@ -140,7 +143,8 @@ func observe(ctx context.Context, kernel mapwatch.Kernel, view *host.View, all [
 			return slices.ContainsFunc(opened, func(m mapwatch.Map) bool { _, err := m.Lookup(key); return err == nil })
 		}
 		var err error
-		if o.samples, err = newSamples(opened[0], types); err == nil {
+		o.samples, err = newSamples(opened[0], types)
+		if err == nil {
 			o.typesFile = types
 		} else {
 			typesErr = err
@@ -162,18 +166,22 @@ func observe(ctx context.Context, kernel mapwatch.Kernel, view *host.View, all [
 	var codeErr error
 	reading.Go(func() { uses, codeErr = kernel.Uses(ctx, ids) })
 	err := w.run(ctx, duration)
-	if reading.Wait(); err != nil {
+	reading.Wait()
+	if err != nil {
 		return err
 	}
 	for i, m := range watched {
 		o := &all[i]
 		if m != nil {
-			o.err, o.slow = m.err, w.isSlow(m)
+			o.err = m.err
+			o.slow = w.isSlow(m)
 			if life := m.samples.Life(sample.Advice{}); life.Born+life.Gone > 0 || m.samples.InPart() {
 				o.pool = ports[i].takenSince(context.WithoutCancel(ctx), m.kernel[0], view)
 			}
 		}
-		if o.codeErr, o.codeRead = codeErr, codeErr == nil; o.samples != nil {
+		o.codeErr = codeErr
+		o.codeRead = codeErr == nil
+		if o.samples != nil {
 			o.samples.Uses = sample.UsesOf(uses, o.ID)
 		} else if o.pool != nil {
 			o.queueUses = sample.UsesOf(uses, o.ID)
@@ -193,7 +201,8 @@ func (o *observation) open(kernel mapwatch.Kernel) (all []mapwatch.Map, err erro
 	}
 	inner, _ := kernel.Inner(o.target + "/*")
 	for _, target := range inner {
-		if m, err = kernel.Open(target); err == nil { // Open fails if the inner map was just deleted or has an unsupported type.
+		m, err = kernel.Open(target)
+		if err == nil { // Open fails if the inner map was just deleted or has an unsupported type.
 			all = append(all, m)
 		}
 	}
@@ -220,7 +229,8 @@ func expand(kernel mapwatch.Kernel, targets []string) (found []string, err error
 		}
 		pins := []string{target}
 		if parsed.IsPattern() {
-			if pins, err = kernel.Match(target); err != nil {
+			pins, err = kernel.Match(target)
+			if err != nil {
 				return nil, err
 			}
 		}

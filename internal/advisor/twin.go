@@ -50,7 +50,9 @@ func (c *candidate) copyTwin(busy *candidate, all []*candidate) {
 		return
 	}
 	for i := range fields {
-		fields[i].Sure, fields[i].Bytes, fields[i].Reason = false, "", busy.Name+" has the same field"
+		fields[i].Sure = false
+		fields[i].Bytes = ""
+		fields[i].Reason = busy.Name + " has the same field"
 	}
 	own := c.Advice.Fields
 	var copied []schema.Field
@@ -82,13 +84,16 @@ func (c *candidate) copyTwin(busy *candidate, all []*candidate) {
 		return
 	}
 	c.MapOptions, c.Because, c.Withheld = busy.MapOptions, maps.Clone(busy.Because), maps.Clone(busy.Withheld)
-	c.used, c.Unconfirmed = busy.used, false
-	c.Shared, c.Why = true, "state, as in "+busy.Name
+	c.used = busy.used
+	c.Unconfirmed = false
+	c.Shared = true
+	c.Why = "state, as in " + busy.Name
 	c.Questions = nil
 	if len(lost) > 0 {
 		c.ask("it has no member like %s of %s: run this again with such traffic", strings.Join(lost, ", "), busy.Name)
 	}
-	c.Keeps, c.links = "", nil
+	c.Keeps = ""
+	c.links = nil
 	for _, l := range busy.links {
 		to := slices.IndexFunc(all, func(o *candidate) bool {
 			return o.Name != l.to && !o.Unconfirmed && AreTwins(o.Name, l.to)

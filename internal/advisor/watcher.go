@@ -143,7 +143,8 @@ func (m *watchedMap) took(d time.Duration) {
 	if m.reads == 0 && d > readBudget {
 		m.last = d
 	}
-	m.cost, m.last = min(d, m.last), d
+	m.cost = min(d, m.last)
+	m.last = d
 	m.reads++
 }
 
@@ -163,7 +164,8 @@ func due(all []*watchedMap) (now []*watchedMap) {
 	left := readBudget
 	for i, m := range slices.SortedStableFunc(slices.Values(all), func(a, b *watchedMap) int { return cmp.Compare(a.needs(), b.needs()) }) {
 		share := min(m.needs(), left/time.Duration(len(all)-i))
-		m.credit, left = m.credit+share, left-share
+		m.credit += share
+		left -= share
 	}
 	for _, m := range all {
 		if m.credit >= m.cost {
@@ -203,7 +205,8 @@ func (m *watchedMap) read(ctx context.Context, view *host.View) error {
 					continue
 				}
 				m.samples.Add(key, values[i*shape.ElementBytes():], 1, began, ended, facts)
-				if had[string(key)] = true; len(had) == sample.MostRead {
+				had[string(key)] = true
+				if len(had) == sample.MostRead {
 					err = errEnough
 				}
 			}

@@ -102,7 +102,8 @@ func Run(ctx context.Context, o config.Options, source *config.Source, stdout, s
 	defer flushManager()
 	events := newEventRunner(o.OnEvent, log, board)
 	defer events.start()()
-	manager.align, manager.relaxed = n.UntilBeat, events.hasNoProgram
+	manager.align = n.UntilBeat
+	manager.relaxed = events.hasNoProgram
 	defer manager.watch(ctx, func(poll context.Context) (node.Status, error) {
 		s, err := n.Status(poll)
 		if err == nil && ctx.Err() == nil { // A leaving agent must not report the other members as lost.
@@ -111,7 +112,9 @@ func Run(ctx context.Context, o config.Options, source *config.Source, stdout, s
 		}
 		return s, err
 	})()
-	reloader.events, reloader.apply, reloader.publish = events, n.Reload, server.SetConfig
+	reloader.events = events
+	reloader.apply = n.Reload
+	reloader.publish = server.SetConfig
 	defer onSignals(ctx, log, func() {
 		manager.reloading(func() { reloader.reload(ctx) })
 	})()

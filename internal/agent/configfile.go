@@ -40,7 +40,11 @@ func newConfigFile(o config.Options) *configFile {
 func (f *configFile) noteReload(sum config.FileSum, restart []string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.loaded, f.present, f.restart, f.refused, f.missing = sum, sum, restart, false, false
+	f.loaded = sum
+	f.present = sum
+	f.restart = restart
+	f.refused = false
+	f.missing = false
 }
 
 // noteRefusal records a failed reload.

@@ -39,7 +39,9 @@ type keyringFile struct {
 func (f *keyringFile) note(path string, content keys) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.path, f.known, f.pending = path, content, nil
+	f.path = path
+	f.known = content
+	f.pending = nil
 }
 
 func (f *keyringFile) name() string {

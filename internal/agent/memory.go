@@ -31,10 +31,12 @@ func memoryLimit(root fs.FS) (limit int64) {
 	cgroups, _ := fs.ReadFile(root, "proc/self/cgroup") // Without cgroups, there is no limit.
 	for line := range strings.Lines(string(cgroups)) {
 		fields := strings.SplitN(strings.TrimSpace(line), ":", 3)
-		mount, file := "sys/fs/cgroup", "memory.max"
+		mount := "sys/fs/cgroup"
+		file := "memory.max"
 		switch {
 		case len(fields) == 3 && slices.Contains(strings.Split(fields[1], ","), "memory"):
-			mount, file = "sys/fs/cgroup/memory", "memory.limit_in_bytes"
+			mount = "sys/fs/cgroup/memory"
+			file = "memory.limit_in_bytes"
 		case len(fields) != 3 || fields[1] != "":
 			continue
 		}

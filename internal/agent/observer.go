@@ -29,9 +29,12 @@ func checkNode(ctx context.Context, c node.Config) (*observer, error) {
 	}
 	defer host.Close()
 	host.Trial, host.Log = true, slog.New(&seen.probes)
-	c.Logger = nil                     // The report replaces the Node's log.
-	c.StateDir, c.CapturePins = "", "" // A dry run must not write to these directories.
-	seen.Kernel, seen.host = host, host
+	c.Logger = nil // The report replaces the Node's log.
+	// A dry run must not write to these directories.
+	c.StateDir = ""
+	c.CapturePins = ""
+	seen.Kernel = host
+	seen.host = host
 	c.Kernel = seen
 	n, err := node.New(c)
 	if err != nil {
@@ -55,8 +58,10 @@ func checkNode(ctx context.Context, c node.Config) (*observer, error) {
 	}
 	seen.unwritable = seen.findUnwritable(c)
 	opened, missing := maps.Clone(seen.maps), maps.Clone(seen.missing)
-	seen.auditWarnings, _ = n.Unsaid(ctx)     // The warnings themselves name whatever the audit could not read.
-	seen.maps, seen.missing = opened, missing // The report omits the additional maps that the audit has opened.
+	seen.auditWarnings, _ = n.Unsaid(ctx) // The warnings themselves name whatever the audit could not read.
+	// The report omits the additional maps that the audit has opened.
+	seen.maps = opened
+	seen.missing = missing
 	return seen, n.Close()
 }
 
@@ -165,7 +170,8 @@ func (o *observer) Match(pattern string) ([]string, error) {
 
 func (o *observer) Inner(target string) ([]string, error) {
 	maps, err := o.Kernel.Inner(target)
-	if o.inner[target] = maps; err == nil && len(maps) == 0 {
+	o.inner[target] = maps
+	if err == nil && len(maps) == 0 {
 		o.missing[target] = errors.New("the outer map is empty")
 	} else if err != nil {
 		o.missing[target] = err

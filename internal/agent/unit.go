@@ -40,7 +40,8 @@ func restrictToUnit(ctx context.Context, path string) (string, error) {
 		if err != nil {
 			continue
 		}
-		granted, loaded := "", false
+		granted := ""
+		loaded := false
 		for line := range strings.Lines(string(text)) {
 			line = strings.TrimSpace(line)
 			loaded = loaded || line == "LoadState=loaded"
@@ -55,7 +56,8 @@ func restrictToUnit(ctx context.Context, path string) (string, error) {
 		var names []string
 		for _, name := range strings.Fields(granted) {
 			if v, err := cap.FromName(name); err == nil && hasCapability(v) {
-				kept, names = append(kept, v), append(names, strings.ToUpper(name))
+				kept = append(kept, v)
+				names = append(names, strings.ToUpper(name))
 			}
 		}
 		if err := keepOnly(kept); err != nil {

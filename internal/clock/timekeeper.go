@@ -137,11 +137,14 @@ func (k *Timekeeper) Offset() time.Duration {
 // Describe returns a message that says how this host's clock disagrees with most others, with the
 // consequence and the remedy. It returns "" if the clock agrees.
 func (k *Timekeeper) Describe() string {
-	those, fix := fmt.Sprintf("those of %d of %d other members", max(k.state.ahead, k.state.behind), len(k.others)), "fix this host's clock (NTP)"
+	those := fmt.Sprintf("those of %d of %d other members", max(k.state.ahead, k.state.behind), len(k.others))
+	fix := "fix this host's clock (NTP)"
 	if len(k.others) == 1 {
-		those, fix = "that of the only other member", "fix the one that is wrong (NTP)"
+		those = "that of the only other member"
+		fix = "fix the one that is wrong (NTP)"
 	}
-	skew, by := time.Duration(k.skew), k.Offset().Round(time.Millisecond).Abs()
+	skew := time.Duration(k.skew)
+	by := k.Offset().Round(time.Millisecond).Abs()
 	switch k.state.relation {
 	case clockAhead:
 		return fmt.Sprintf("this host's clock is %v ahead of %s, where --max-clock-skew allows %v: changes are stamped with the other members' time instead; %s", by, those, skew, fix)

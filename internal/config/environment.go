@@ -48,7 +48,8 @@ func (c *Source) readEnvironment() {
 			return
 		}
 		c.fromEnv[f.Name] = true
-		comment, isList := trailingComment.FindString(value), f.Value.Type() == "stringArray"
+		comment := trailingComment.FindString(value)
+		isList := f.Value.Type() == "stringArray"
 		bare := strings.TrimSpace(value)
 		switch {
 		case comment != "" && !isList: // The value stays whole, because an existing state directory may have # in its path.
@@ -80,7 +81,8 @@ func (c *Source) warnUnknownVariables() {
 	var known, short, unknown []string
 	c.flags.VisitAll(func(f *pflag.Flag) {
 		name := environmentName(f.Name)
-		known, short = append(known, name), append(short, strings.TrimPrefix(name, environmentPrefix))
+		known = append(known, name)
+		short = append(short, strings.TrimPrefix(name, environmentPrefix))
 	})
 	for _, name := range slices.Sorted(maps.Keys(c.env)) {
 		if slices.Contains(known, name) || name == environmentName("output") { // The other commands read MAPGOSSIP_OUTPUT.

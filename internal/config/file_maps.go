@@ -46,7 +46,8 @@ func optionNames() []string {
 // readMap reads one item of "maps". An item without a name or target is reported and skipped.
 func (f *File) readMap(n *yaml.Node) {
 	m := fileMap{line: n.Line, lines: make(map[string]int)}
-	known, options := mapKeys(), make(map[string]node.Option)
+	known := mapKeys()
+	options := make(map[string]node.Option)
 	for _, o := range node.Options() {
 		options[o.Name] = o
 	}

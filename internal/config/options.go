@@ -275,7 +275,8 @@ func (o Options) NeedRestart(next Options) (names []string) {
 		}
 		var was, is api.Config
 		before[i].show(&was)
-		if s.show(&is); !reflect.DeepEqual(was, is) {
+		s.show(&is)
+		if !reflect.DeepEqual(was, is) {
 			names = append(names, s.name)
 		}
 	}

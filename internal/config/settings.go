@@ -56,7 +56,9 @@ environment sets is not taken from the file. (default: none)`,
 			section: "What to replicate", name: "map", value: "NAME=TARGET[,OPTION...]",
 			list: true, path: true, reloaded: true, read: func(c *Source, s setting) { config.Maps = option.ReadProfiles(c.maps(s.name)) },
 			show: func(c *api.Config) {
-				c.Maps, c.MapFields, c.MapTypes = []string{}, make(map[string]string), make(map[string]string)
+				c.Maps = []string{}
+				c.MapFields = make(map[string]string)
+				c.MapTypes = make(map[string]string)
 				c.MapProfiles = make(map[string]string)
 				for _, m := range config.Maps {
 					if m.Fields != "" {

@@ -124,7 +124,8 @@ func (c *Source) readFile() (err error) {
 			return err
 		}
 	}
-	if c.file, err = readConfigFile(path); err != nil {
+	c.file, err = readConfigFile(path)
+	if err != nil {
 		return err
 	}
 	set := make(map[string]bool)

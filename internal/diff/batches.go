@@ -25,11 +25,13 @@ func (b *batches) read(ctx context.Context, p *pass) error {
 	left, valueBytes := b.len, p.shape.ElementBytes() // left counts the previous read's marks.
 	err := p.kernel.Scan(ctx, func(keys, values []byte, n int) error {
 		for i := range n {
-			key, value := keys[i*b.keyBytes:][:b.keyBytes], values[i*valueBytes:][:valueBytes]
+			key := keys[i*b.keyBytes:][:b.keyBytes]
+			value := values[i*valueBytes:][:valueBytes]
 			var m mark
 			if skipped := b.find(p, key, left); skipped >= 0 {
 				b.drop(p, skipped)
-				m, left = b.pop(), left-skipped-1
+				m = b.pop()
+				left = left - skipped - 1
 			}
 			if compared := p.blanked(value); p.mustPass(&m, key, compared, 0) {
 				p.changed++
@@ -42,7 +44,8 @@ func (b *batches) read(ctx context.Context, p *pass) error {
 		return p.flush()
 	})
 	b.drop(p, left)
-	if p.elements = b.len; b.wantedCapacity() < len(b.marks)/2 {
+	p.elements = b.len
+	if b.wantedCapacity() < len(b.marks)/2 {
 		b.resize()
 	}
 	return err
@@ -72,7 +75,8 @@ func (b *batches) drop(p *pass, n int) {
 
 func (b *batches) pop() mark {
 	m := b.marks[b.head]
-	b.head, b.len = b.index(1), b.len-1
+	b.head = b.index(1)
+	b.len--
 	return m
 }
 
@@ -100,8 +104,11 @@ func (b *batches) key(index int) []byte { return b.keys[index*b.keyBytes:][:b.ke
 func (b *batches) wantedCapacity() int { return b.len + b.len/4 + lookAhead }
 
 func (b *batches) resize() {
-	marks, keys := make([]mark, b.wantedCapacity()), make([]byte, b.wantedCapacity()*b.keyBytes)
+	marks := make([]mark, b.wantedCapacity())
+	keys := make([]byte, b.wantedCapacity()*b.keyBytes)
 	copy(marks[copy(marks, b.marks[b.head:]):], b.marks[:b.head])
 	copy(keys[copy(keys, b.keys[b.head*b.keyBytes:]):], b.keys[:b.head*b.keyBytes])
-	b.marks, b.keys, b.head = marks, keys, 0
+	b.marks = marks
+	b.keys = keys
+	b.head = 0
 }

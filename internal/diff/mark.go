@@ -12,7 +12,10 @@ const (
 )
 
 // forget makes the mark match no value.
-func (m *mark) forget() { m.value, m.state = 0, 0 }
+func (m *mark) forget() {
+	m.value = 0
+	m.state = 0
+}
 
 func (m *mark) doubt() { m.state |= markDoubted }
 

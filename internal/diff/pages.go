@@ -49,7 +49,8 @@ func (s *pages) read(ctx context.Context, p *pass) error {
 	if p.All {
 		p.elements = 0
 	}
-	next, flushedAt := 0, 0
+	next := 0
+	flushedAt := 0
 	if err := p.memory.ScanMemory(ctx, func(memory mapwatch.Page) error {
 		if next == len(s.all) {
 			s.all = append(s.all, page{})
@@ -105,15 +106,21 @@ func (s *pages) compare(p *pass, was *page, memory *mapwatch.Page) error {
 	if sum == was.sum {
 		return nil
 	}
-	keyBytes, known := p.shape.KeyBytes, was.marks != nil
-	if was.sum = sum; !known {
-		was.marks, was.keys = make([]mark, memory.Len()), make([]byte, memory.Len()*keyBytes)
+	keyBytes := p.shape.KeyBytes
+	known := was.marks != nil
+	was.sum = sum
+	if !known {
+		was.marks = make([]mark, memory.Len())
+		was.keys = make([]byte, memory.Len()*keyBytes)
 	}
 	s.key = nil // A lookup must be later than the copy that it confirms.
 	used := known
 	for i := range was.marks {
-		element, m, oldKey := memory.Element(i), &was.marks[i], was.keys[i*keyBytes:][:keyBytes]
-		key, value := element[memory.KeyAt:][:keyBytes], element[memory.ValueAt:][:p.shape.ValueBytes]
+		element := memory.Element(i)
+		m := &was.marks[i]
+		oldKey := was.keys[i*keyBytes:][:keyBytes]
+		key := element[memory.KeyAt:][:keyBytes]
+		value := element[memory.ValueAt:][:p.shape.ValueBytes]
 		link := uint32(maphash.Comparable(p.seed, memory.Link(element)))
 		switch {
 		case !known:
@@ -141,11 +148,13 @@ func (s *pages) compare(p *pass, was *page, memory *mapwatch.Page) error {
 				return err
 			}
 			if inUse {
-				value, was.sum = found, 0
+				value = found
+				was.sum = 0
 				p.unconfirmed++
 			}
 		}
-		*m, used = p.markOf(key, value, link), used || found != nil
+		*m = p.markOf(key, value, link)
+		used = used || found != nil
 		copy(oldKey, key)
 		if found != nil {
 			p.count(m, key, found)
@@ -155,7 +164,8 @@ func (s *pages) compare(p *pass, was *page, memory *mapwatch.Page) error {
 		}
 	}
 	if !used {
-		was.marks, was.keys = nil, nil
+		was.marks = nil
+		was.keys = nil
 	}
 	return nil
 }
@@ -172,7 +182,8 @@ func (s *pages) lookUp(p *pass, key []byte) ([]byte, error) {
 	case err != nil:
 		return nil, err
 	default:
-		if p.add(key, value); p.All {
+		p.add(key, value)
+		if p.All {
 			p.elements++
 		}
 	}

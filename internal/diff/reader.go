@@ -94,7 +94,8 @@ func (r *Reader) Read(ctx context.Context, stateOnly bool, fn func(keys, values 
 	p.All = r.selectSource()
 	r.updateMarks(r.doubted, (*mark).doubt)
 	r.updateMarks(r.forgotten, (*mark).forget)
-	r.doubted, r.forgotten = nil, nil
+	r.doubted = nil
+	r.forgotten = nil
 	err := r.previous.read(ctx, p)
 	if r.memory != nil && errors.Is(err, mapwatch.ErrUnsupported) {
 		r.memory = nil
@@ -232,7 +233,9 @@ func (p *pass) add(key, value []byte) {
 
 // flush ends a piece of work.
 func (p *pass) flush() error {
-	keys, values := p.keys, p.values
-	p.keys, p.values = keys[:0], values[:0]
+	keys := p.keys
+	values := p.values
+	p.keys = keys[:0]
+	p.values = values[:0]
 	return p.fn(keys, values, len(keys)/p.shape.KeyBytes)
 }

@@ -45,7 +45,8 @@ func Open(c Config) (*Writer, *state.Saved, error) {
 	}
 	stalled := errors.Is(r.err, errStalled)
 	if r.err == nil {
-		if w.dir, w.broken = r.dir, r.dir.Broken(); w.broken == nil && w.note != "" {
+		w.dir, w.broken = r.dir, r.dir.Broken()
+		if w.broken == nil && w.note != "" {
 			w.retireLocked(errBehind)
 		}
 		w.reported = w.broken != nil
@@ -57,9 +58,12 @@ func Open(c Config) (*Writer, *state.Saved, error) {
 		if read.foreign && !stalled && w.note == "" {
 			return nil, nil, r.err
 		}
-		if r.saved, w.broken = read.saved, unusable(r.err); read.err != nil {
+		r.saved = read.saved
+		w.broken = unusable(r.err)
+		if read.err != nil {
 			c.Log.Error("started without the saved state, which cannot be read; its files are kept", "error", read.err)
-			r.saved, w.unread = new(state.Saved), true
+			r.saved = new(state.Saved)
+			w.unread = true
 		}
 		stalled = stalled || errors.Is(read.err, errStalled)
 	}
@@ -85,7 +89,8 @@ func (w *Writer) Behind() string { return w.note }
 
 // read reads a directory that could not be opened for writing.
 func (c Config) read(files state.FS) (r result) {
-	switch _, r.err = files.List(); {
+	_, r.err = files.List()
+	switch {
 	case r.err == nil:
 		r.saved, r.err = state.Read(files, c.Identity, c.Log, c.Check)
 		r.foreign = r.err == nil && r.saved.Meta == nil
@@ -140,7 +145,8 @@ type result struct {
 func attempt(calls *sync.WaitGroup, files state.FS, f func(state.FS) result) result {
 	const polls = 10
 	watched := &watchedFS{FS: files}
-	done, abandoned := make(chan result), make(chan struct{})
+	done := make(chan result)
+	abandoned := make(chan struct{})
 	calls.Go(func() {
 		r := f(watched)
 		select {

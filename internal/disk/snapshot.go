@@ -63,7 +63,8 @@ func (w *Writer) snapshot(source Source) error {
 		return nil
 	}
 	// The journal must have every record that is older than an entry of the snapshot.
-	if w.drain(); w.current() != dir {
+	w.drain()
+	if w.current() != dir {
 		return errBehind
 	}
 	return s.Commit()
@@ -85,7 +86,8 @@ func (w *Writer) reopen() error {
 	dir, err := w.replace(broken)
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.dir = dir; err != nil {
+	w.dir = dir
+	if err != nil {
 		w.broken = unusable(err)
 	}
 	return err

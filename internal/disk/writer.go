@@ -115,7 +115,8 @@ func (w *Writer) await(done <-chan struct{}, limit time.Duration) bool {
 
 // enqueue adds a Batch to the queue, and returns the time at which the oldest waiting Batch was queued.
 func (w *Writer) enqueue(b *Batch) (oldest time.Time) {
-	b.queued, b.done = time.Now(), make(chan struct{})
+	b.queued = time.Now()
+	b.done = make(chan struct{})
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.queuedBytes > queueBytes {
@@ -125,7 +126,8 @@ func (w *Writer) enqueue(b *Batch) (oldest time.Time) {
 		}
 		w.queue, w.queuedBytes = []*Batch{w.queue[0]}, w.queue[0].memoryBytes()
 	}
-	w.queue, w.queuedBytes = append(w.queue, b), w.queuedBytes+b.memoryBytes()
+	w.queue = append(w.queue, b)
+	w.queuedBytes += b.memoryBytes()
 	if len(w.queue) == 1 {
 		w.work.Go(w.writeQueue)
 	}
@@ -140,14 +142,17 @@ func (w *Writer) writeQueue() {
 		b := w.queue[0]
 		if dir := w.dir; dir != nil {
 			w.mu.Unlock()
-			broken, due := b.writeTo(dir), dir.Due()
+			broken := b.writeTo(dir)
+			due := dir.Due()
 			w.mu.Lock()
 			if dir == w.dir {
-				w.broken, w.due = broken, due
+				w.broken = broken
+				w.due = due
 			}
 		}
 		w.queue[0] = nil
-		w.queue, w.queuedBytes = w.queue[1:], w.queuedBytes-b.memoryBytes()
+		w.queue = w.queue[1:]
+		w.queuedBytes -= b.memoryBytes()
 		close(b.done)
 	}
 }
@@ -270,7 +275,8 @@ func (w *Writer) Close(deadline time.Time) error {
 func (w *Writer) release() error {
 	w.mu.Lock()
 	dir := cmp.Or(w.dir, w.retired)
-	w.dir, w.retired = nil, nil
+	w.dir = nil
+	w.retired = nil
 	w.mu.Unlock()
 	if dir == nil {
 		return nil

@@ -35,10 +35,12 @@ type prefixSet []netip.Prefix
 func newPrefixSet(prefixes []netip.Prefix) (set prefixSet) {
 	var all []netip.Prefix
 	for _, p := range prefixes {
-		if p = p.Masked(); p.Addr().Is4In6() && p.Bits() >= 96 {
+		p = p.Masked()
+		if p.Addr().Is4In6() && p.Bits() >= 96 {
 			p = netip.PrefixFrom(p.Addr().Unmap(), p.Bits()-96)
 		}
-		if all = append(all, p); p.Addr().Is4() {
+		all = append(all, p)
+		if p.Addr().Is4() {
 			all = append(all, netip.PrefixFrom(netip.AddrFrom16(p.Addr().As16()), 96+p.Bits()))
 		}
 	}
@@ -94,7 +96,8 @@ func (f *Format) membersIn(p netip.Prefix) string {
 	var seen []netip.Addr
 	for _, m := range f.Members {
 		if (p.Contains(m.Addr) || p.Contains(netip.AddrFrom16(m.Addr.As16()))) && !slices.Contains(seen, m.Addr) {
-			names, seen = append(names, cmp.Or(m.Name, "a former member")+" at "+m.Addr.String()), append(seen, m.Addr)
+			names = append(names, cmp.Or(m.Name, "a former member")+" at "+m.Addr.String())
+			seen = append(seen, m.Addr)
 		}
 	}
 	return phrase.Some(names)
@@ -123,7 +126,8 @@ func (f *Format) exceptions(text string) (prefixSet, error) {
 // addPrefix adds an address or a prefix, and leaves out the addresses of --except. text is the
 // input, for warnings.
 func (l *list) addPrefix(text string, prefix netip.Prefix, value []byte, line int) error {
-	f, masked := l.format, prefix.Masked()
+	f := l.format
+	masked := prefix.Masked()
 	if hostBits := masked.Addr().BitLen() - masked.Bits(); f.Shape.Type != mapwatch.TypeLPMTrie && hostBits > maxExpandedBits {
 		return fmt.Errorf("only an LPM trie holds a prefix of more than %d addresses, and this map is of type %s: use a list of single addresses", 1<<maxExpandedBits, f.Shape.Type)
 	}
@@ -169,9 +173,11 @@ func (l *list) addPart(p netip.Prefix, value []byte, line int) error {
 		l.hostKey = f.Declared.AppendPrefix(l.hostKey[:0], p, &f.Shape)
 		return l.addHost(l.hostKey, value, line)
 	}
-	hostBits, repeated := p.Addr().BitLen()-p.Bits(), false
+	hostBits := p.Addr().BitLen() - p.Bits()
+	repeated := false
 	if hostBits >= minWideBits {
-		if repeated = l.wide.add(p, value); l.refused {
+		repeated = l.wide.add(p, value)
+		if l.refused {
 			return nil
 		}
 	}
@@ -206,9 +212,11 @@ type widePrefixes struct {
 // add reports whether p was added before. It keeps no more prefixes than an accepted list can have.
 func (w *widePrefixes) add(p netip.Prefix, value []byte) (repeated bool) {
 	if w.set == nil {
-		w.set, w.value = make(map[netip.Prefix]bool), value
+		w.set = make(map[netip.Prefix]bool)
+		w.value = value
 	}
-	if repeated = w.set[p]; len(w.set) < maxLines>>minWideBits {
+	repeated = w.set[p]
+	if len(w.set) < maxLines>>minWideBits {
 		w.set[p] = true
 	}
 	return repeated

@@ -81,7 +81,8 @@ func (l *list) addElement(e *bpftoolElement) (err error) {
 	var key []byte
 	cpus := make([][]byte, len(e.Values))
 	for cpu, v := range e.Values {
-		if key, cpus[cpu], err = l.decode(e.Key.hex, v.Value.hex, l.format.Shape.KeyBytes, l.format.Shape.ValueBytes); err != nil {
+		key, cpus[cpu], err = l.decode(e.Key.hex, v.Value.hex, l.format.Shape.KeyBytes, l.format.Shape.ValueBytes)
+		if err != nil {
 			return err
 		}
 	}
@@ -105,14 +106,17 @@ func (l *list) chooseCPU(cpus [][]byte) (chosen int, differ bool) {
 		return 0, false
 	}
 	zerosVote := l.format.Shape.IsArray() && l.options.PerCPU == option.PerCPUSame
-	votes, most := make(map[string]int), 0
+	votes := make(map[string]int)
+	most := 0
 	for cpu, value := range cpus {
 		shared := l.format.withoutOwnFields(value)
 		if !zerosVote && len(bytes.TrimLeft(shared, "\x00")) == 0 {
 			continue
 		}
-		if votes[string(shared)]++; votes[string(shared)] > most {
-			chosen, most = cpu, most+1
+		votes[string(shared)]++
+		if votes[string(shared)] > most {
+			chosen = cpu
+			most++
 		}
 	}
 	return chosen, len(votes) > 1

@@ -36,12 +36,14 @@ func (p *dumpedPart) moved() bool { return p.byName && !bytes.Equal(p.Now, p.Hos
 
 // readPart reads a key or a value for the map's layout. what is one of these two words.
 func (l *list) readPart(what, digits, text string, size int, by *layout.Layout, line int) (p dumpedPart, err error) {
-	if p.Host, err = hex.DecodeString(digits); err != nil || digits == "" {
+	p.Host, err = hex.DecodeString(digits)
+	if err != nil || digits == "" {
 		return dumpedPart{}, nil // decode reports that, if the load needs these bytes.
 	}
 	fits := len(p.Host) == size
 	if fits {
-		p.Now, p.Places = p.Host, []layout.Place{{Bytes: size}}
+		p.Now = p.Host
+		p.Places = []layout.Place{{Bytes: size}}
 	}
 	if text == "" || !by.Known() || by.Bytes != size {
 		return p, nil
@@ -72,7 +74,8 @@ func (l *list) readPart(what, digits, text string, size int, by *layout.Layout, 
 	reshaped := !fits || !layout.SameMembers(text, printed)
 	switch {
 	case fits && err == nil && bytes.Equal(c.Bytes, p.Host):
-		p.Places, p.byName = c.Places, reshaped
+		p.Places = c.Places
+		p.byName = reshaped
 		return p, nil
 	case fits && agrees(&c, p.Host) && err == nil && len(c.Gone) > 0:
 		warnGone(doubtRenamed)
@@ -89,7 +92,10 @@ func (l *list) readPart(what, digits, text string, size int, by *layout.Layout, 
 	case !reshaped, !c.Renumbered && !isRearranged(c.Bytes, p.Host):
 		warn(doubtTextWins)
 	}
-	p.Now, p.Places, p.byName, p.lossy = c.Bytes, c.Places, true, len(c.Gone) > 0
+	p.Now = c.Bytes
+	p.Places = c.Places
+	p.byName = true
+	p.lossy = len(c.Gone) > 0
 	return p, nil
 }
 
@@ -150,7 +156,8 @@ func (l *list) readKey(e *dumpedEntry, line int) (dumpedPart, error) {
 	if e.KeyAs == "" {
 		return l.readPart("key", e.Key, e.KeyText, f.Shape.KeyBytes, &f.DumpKey, line)
 	}
-	text, declared := e.KeyText, e.KeyAs
+	text := e.KeyText
+	declared := e.KeyAs
 	if text == declared || !f.Key.Known() && f.Declared.Kind != "" && !f.Declared.Implied {
 		text, declared = "", text
 	}
@@ -158,8 +165,10 @@ func (l *list) readKey(e *dumpedEntry, line int) (dumpedPart, error) {
 	switch {
 	case err != nil || p.Host == nil || p.byName || f.Declared.Kind == "" || declared == "":
 	case p.Now == nil:
-		if p.Now, _, err = f.Declared.Append(nil, declared, &f.Shape, &f.Key); err == nil {
-			p.Places, p.byName = []layout.Place{{Bytes: len(p.Now)}}, true
+		p.Now, _, err = f.Declared.Append(nil, declared, &f.Shape, &f.Key)
+		if err == nil {
+			p.Places = []layout.Place{{Bytes: len(p.Now)}}
+			p.byName = true
 		}
 	case f.Declared.Format(p.Now) != declared && e.KeyText == declared:
 		l.doubts.add(doubtHexWins, line, quoted("key_text", declared))
@@ -181,11 +190,13 @@ func (l *list) addConverted(e *dumpedEntry, key, value dumpedPart, sameFields bo
 	if e.SharedFields != "" {
 		var keyErr, valueErr error
 		key.Shared, keyErr = hex.DecodeString(e.SharedKey)
-		if value.Shared, valueErr = hex.DecodeString(e.SharedValue); keyErr != nil || valueErr != nil {
+		value.Shared, valueErr = hex.DecodeString(e.SharedValue)
+		if keyErr != nil || valueErr != nil {
 			return errors.New("want shared_key and shared_value in hex: check whether the dump is damaged")
 		}
 	}
-	if l.shared, err = f.Fields.AppendCarried(l.shared[:0], key.Dumped, value.Dumped, sameFields); err != nil {
+	l.shared, err = f.Fields.AppendCarried(l.shared[:0], key.Dumped, value.Dumped, sameFields)
+	if err != nil {
 		return err
 	}
 	if key.lossy && l.has(l.shared[:l.keyBytes]) {

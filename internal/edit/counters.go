@@ -167,13 +167,17 @@ func (l *list) numbers(value []byte) []uint64 {
 // effectOnElement returns the effect of a write on the whole element. onEntry is its effect on the
 // other fields, and the write replaces sum by numbers. A nil sum stands for zeros.
 func (l *list) effectOnElement(onEntry reconcile.Effect, sum, numbers []uint64) reconcile.Effect {
-	had, has, differs := false, false, false
+	had := false
+	has := false
+	differs := false
 	for i, c := range l.counters {
 		var was uint64
 		if sum != nil {
 			was = sum[i] << (64 - 8*c.Bytes) >> (64 - 8*c.Bytes) // A counter of 4 bytes wraps.
 		}
-		had, has, differs = had || was != 0, has || numbers[i] != 0, differs || was != numbers[i]
+		had = had || was != 0
+		has = has || numbers[i] != 0
+		differs = differs || was != numbers[i]
 	}
 	existed := onEntry != reconcile.EffectAbsent && onEntry != reconcile.EffectAdded || had && l.format.Shape.IsArray()
 	exists := onEntry != reconcile.EffectAbsent && onEntry != reconcile.EffectDeleted || has

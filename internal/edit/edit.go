@@ -81,7 +81,8 @@ func (m *Map) Put(ctx context.Context, key, value string, o Options) (Report, er
 	if err != nil {
 		return Report{}, err
 	}
-	if value = cmp.Or(value, m.Format.DefaultValue); value == "" {
+	value = cmp.Or(value, m.Format.DefaultValue)
+	if value == "" {
 		return Report{}, m.badInput(m.Format.missingValue("the value is empty: give the one that your program expects"))
 	}
 	parsed, err := l.value(value)
@@ -95,7 +96,8 @@ func (m *Map) Put(ctx context.Context, key, value string, o Options) (Report, er
 func (m *Map) listFor(o Options) (*list, error) {
 	l := newList(&m.Format)
 	l.options = m.Options
-	if l.setsCounters = o.Counters; o.Counters {
+	l.setsCounters = o.Counters
+	if o.Counters {
 		return l, m.checkCounters()
 	}
 	return l, nil

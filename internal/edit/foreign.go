@@ -72,7 +72,8 @@ func (l *list) plainKey(line string, number int) (string, error) {
 	if comment := line[len(key):]; len(comment) > 1 && comment[1] != ' ' && key != "" && key == strings.TrimSpace(key) {
 		l.doubts.add(doubtColumn, number, quoted("the line", line))
 	}
-	if key = strings.TrimSpace(key); strings.Trim(key, ",") == "" { // A spreadsheet saves an empty row as commas.
+	key = strings.TrimSpace(key)
+	if strings.Trim(key, ",") == "" { // A spreadsheet saves an empty row as commas.
 		return "", nil
 	}
 	return key, nil
@@ -84,7 +85,8 @@ func (l *list) columnKeys(column string) (keyFinder, error) {
 	if err == nil && index < 1 {
 		return nil, fmt.Errorf("--column %s: columns count from 1", column)
 	}
-	first, separator := true, rune(0)
+	first := true
+	separator := rune(0)
 	return func(line string, _ int) (string, error) {
 		text := strings.TrimSpace(strings.TrimLeft(line, "#;"))
 		// If semicolons separate the columns, a leading semicolon is an empty cell and not a comment.
@@ -101,7 +103,8 @@ func (l *list) columnKeys(column string) (keyFinder, error) {
 		cells := cellsOf(text, separator)
 		if index == 0 { // Some feeds put their headings into a comment.
 			index = 1 + slices.IndexFunc(cells, func(cell string) bool { return strings.EqualFold(cell, column) })
-			if first = index == 0; first && !isComment {
+			first = index == 0
+			if first && !isComment {
 				return "", fmt.Errorf("no column has the heading %q: the first row has %s", column, keytext.Shorten(strings.Join(cells, ", ")))
 			}
 			return "", nil
@@ -109,8 +112,10 @@ func (l *list) columnKeys(column string) (keyFinder, error) {
 		if index > len(cells) {
 			return "", fmt.Errorf("the row has no column %s: check --column, and whether the file is cut off or has line breaks within cells", column)
 		}
-		cell, mayBeHeading := cells[index-1], first
-		if first = false; mayBeHeading && !strings.ContainsAny(cell, ".:") && !l.isKey(cell) {
+		cell := cells[index-1]
+		mayBeHeading := first
+		first = false
+		if mayBeHeading && !strings.ContainsAny(cell, ".:") && !l.isKey(cell) {
 			return "", nil
 		}
 		return cell, nil
@@ -124,10 +129,12 @@ func (l *list) isKey(text string) bool {
 
 // separatorOf returns the most frequent separator of columns in a row, or a blank.
 func separatorOf(row string) rune {
-	best, most := ' ', 0
+	best := ' '
+	most := 0
 	for _, r := range "\t;,|" {
 		if n := strings.Count(row, string(r)); n > most {
-			best, most = r, n
+			best = r
+			most = n
 		}
 	}
 	return best
@@ -140,7 +147,9 @@ func cellsOf(row string, separator rune) []string {
 	cells := strings.Split(row, string(separator))
 	if strings.Contains(row, `"`) {
 		reader := csv.NewReader(strings.NewReader(row))
-		reader.Comma, reader.LazyQuotes, reader.TrimLeadingSpace = separator, true, separator != '\t'
+		reader.Comma = separator
+		reader.LazyQuotes = true
+		reader.TrimLeadingSpace = separator != '\t'
 		if unquoted, err := reader.Read(); err == nil {
 			cells = unquoted
 		}

@@ -65,11 +65,13 @@ func (l *list) value(text string) ([]byte, error) {
 func (l *list) read(ctx context.Context, file io.Reader, o Options, renew func() error) (err error) {
 	var value []byte
 	if o.Value != "" {
-		if value, err = l.value(o.Value); err != nil {
+		value, err = l.value(o.Value)
+		if err != nil {
 			return err
 		}
 	}
-	if l.except, err = l.format.exceptions(o.Except); err != nil {
+	l.except, err = l.format.exceptions(o.Except)
+	if err != nil {
 		return err
 	}
 	in := newLines(ctx, file)
@@ -79,7 +81,8 @@ func (l *list) read(ctx context.Context, file io.Reader, o Options, renew func()
 	switch {
 	case !l.isDump:
 		if value == nil && l.format.DefaultValue != "" {
-			if value, err = l.value(l.format.DefaultValue); err != nil {
+			value, err = l.value(l.format.DefaultValue)
+			if err != nil {
 				return err
 			}
 		}
@@ -105,12 +108,14 @@ func (l *list) read(ctx context.Context, file io.Reader, o Options, renew func()
 
 // readList reads one key from each line, and gives all keys the same value. It returns the first error.
 func (l *list) readList(in *lines, column string, value []byte, renew func() error) (fault error) {
-	find, head := keyFinder(l.plainKey), in.head()
+	find := keyFinder(l.plainKey)
+	head := in.head()
 	if ipsetSave.MatchString(head) {
 		find = (&ipsetReader{list: l}).key
 	}
 	if column != "" {
-		if find, fault = l.columnKeys(column); fault != nil {
+		find, fault = l.columnKeys(column)
+		if fault != nil {
 			return fault
 		}
 	}

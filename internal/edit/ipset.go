@@ -87,7 +87,8 @@ func ipsetWords(line string) (words []string, err error) {
 	for line = strings.TrimSpace(line); line != ""; line = strings.TrimSpace(line) {
 		if len(words) > 3 && words[len(words)-1] == "comment" && line[0] == '"' {
 			var closed bool
-			if _, line, closed = strings.Cut(line[1:], `"`); !closed {
+			_, line, closed = strings.Cut(line[1:], `"`)
+			if !closed {
 				return nil, errors.New("the entry's comment does not end in this line: remove its line breaks, and check whether the file is cut off")
 			}
 			words = words[:len(words)-1]
@@ -99,9 +100,11 @@ func ipsetWords(line string) (words []string, err error) {
 		}
 		word := line[:end]
 		if mark := strings.IndexAny(word, "#;"); mark >= 0 && len(words) != 1 {
-			word, end = word[:mark], len(line)
+			word = word[:mark]
+			end = len(line)
 		}
-		if line = line[end:]; word != "" {
+		line = line[end:]
+		if word != "" {
 			words = append(words, word)
 		}
 	}

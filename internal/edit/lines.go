@@ -47,7 +47,8 @@ func newLines(ctx context.Context, file io.Reader) *lines {
 	mark, err := in.file.Peek(2)
 	switch {
 	case err != nil:
-		in.text, in.err = string(mark), err
+		in.text = string(mark)
+		in.err = err
 	case string(mark) == "\xff\xfe":
 		in.utf16 = binary.LittleEndian
 	case string(mark) == "\xfe\xff":
@@ -115,7 +116,8 @@ func (in *lines) readBlock() (text string) {
 	}
 	// io.ReadFull is unsuitable, because it returns ErrUnexpectedEOF both for a short file and for
 	// a broken upload.
-	n, err := 0, in.ctx.Err()
+	n := 0
+	err := in.ctx.Err()
 	for n < len(in.block) && err == nil {
 		var read int
 		read, err = in.file.Read(in.block[n:])
@@ -126,7 +128,8 @@ func (in *lines) readBlock() (text string) {
 	} else {
 		text = in.decode(in.block[:n])
 	}
-	switch in.bytes += int64(n); {
+	in.bytes += int64(n)
+	switch {
 	case in.bytes > MaxBytes:
 		in.err = ErrTooLarge
 	case err != nil && err != io.EOF:
@@ -174,11 +177,13 @@ func (in *lines) next() (line string, more bool) {
 	if in.text == "" || in.failure() != nil {
 		return "", false
 	}
-	if in.number++; in.number > maxLines || end > maxLineBytes {
+	in.number++
+	if in.number > maxLines || end > maxLineBytes {
 		in.err = ErrTooLarge
 		return "", false
 	}
-	line, in.text = in.text[:end], strings.TrimPrefix(strings.TrimPrefix(in.text[end:], "\r"), "\n")
+	line = in.text[:end]
+	in.text = strings.TrimPrefix(strings.TrimPrefix(in.text[end:], "\r"), "\n")
 	return trimInvisible(line), true
 }
 

@@ -66,13 +66,17 @@ func newList(f *Format) *list {
 	if f.Fields != nil {
 		shared = f.Fields.Shape()
 	}
-	l.keyBytes, l.valueBytes = shared.KeyBytes, shared.ValueBytes
+	l.keyBytes = shared.KeyBytes
+	l.valueBytes = shared.ValueBytes
 	return l
 }
 
 // clear removes all keys, but keeps the statistics and warnings.
 func (l *list) clear() {
-	l.keys, l.values, l.valueOf, l.lines = l.keys[:0], l.values[:0], l.valueOf[:0], l.lines[:0]
+	l.keys = l.keys[:0]
+	l.values = l.values[:0]
+	l.valueOf = l.valueOf[:0]
+	l.lines = l.lines[:0]
 	clear(l.index)
 }
 
@@ -156,7 +160,8 @@ func (l *list) addOther(text string, value []byte, line int) error {
 
 // addHost adds an element in host form.
 func (l *list) addHost(key, value []byte, line int) (err error) {
-	if l.shared, err = l.format.Fields.AppendShared(l.shared[:0], key, value); err != nil {
+	l.shared, err = l.format.Fields.AppendShared(l.shared[:0], key, value)
+	if err != nil {
 		return err
 	}
 	l.noteWallClock(l.shared[:l.keyBytes], value, line)
@@ -204,7 +209,8 @@ func (l *list) addValue(value []byte) uint32 {
 func (l *list) find(key []byte) (c *cell, hash uint32) {
 	hash = uint32(maphash.Bytes(l.seed, key))
 	for at := hash; ; at++ {
-		if c = l.cellAt(at); c.number == 0 || c.hash == hash && bytes.Equal(l.key(int(c.number-1)), key) {
+		c = l.cellAt(at)
+		if c.number == 0 || c.hash == hash && bytes.Equal(l.key(int(c.number-1)), key) {
 			return c, hash
 		}
 	}

@@ -93,7 +93,8 @@ func (o *objects) next() error {
 func (o *objects) readObject() error {
 	o.text = o.text[:0]
 	depth := 0
-	inString, escaped := false, false
+	inString := false
+	escaped := false
 	for len(o.text) < o.maxBytes {
 		if !o.fill() {
 			return io.ErrUnexpectedEOF

@@ -60,7 +60,8 @@ func (w *writer) renewRest(ctx context.Context) error {
 	var covered []byte
 	if l.refused && len(l.wide.set) > 0 {
 		if err := w.eachUnlisted(ctx, func(_ Iteration, key []byte) {
-			if key = w.Format.Fields.ShowKey(key); l.inWide(key) {
+			key = w.Format.Fields.ShowKey(key)
+			if l.inWide(key) {
 				covered = append(covered, key...)
 			}
 		}); err != nil {
@@ -117,7 +118,8 @@ func (w *writer) each(ctx context.Context, n int, f func(it Iteration, i int)) e
 
 // writeKey writes one key, and counts the effect. A nil value is a delete.
 func (w *writer) writeKey(it Iteration, key, value []byte) {
-	c, numbers := w.list.contentOf(value), w.list.numbers(value)
+	c := w.list.contentOf(value)
+	numbers := w.list.numbers(value)
 	if w.onlyRenews {
 		numbers = nil
 	}

@@ -33,7 +33,8 @@ func Report(ctx context.Context, p Progress) {
 func Each[T any](ctx context.Context, items []T, limit int, work func(i int, item T)) {
 	var group sync.WaitGroup
 	var mu sync.Mutex
-	progress, slots := Progress{Total: len(items)}, make(chan struct{}, limit)
+	progress := Progress{Total: len(items)}
+	slots := make(chan struct{}, limit)
 	for i, item := range items {
 		slots <- struct{}{}
 		group.Go(func() {

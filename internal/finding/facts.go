@@ -232,7 +232,8 @@ func (c *collector) undoneRemedy(m status.MapStatus) string {
 // members adds the findings about the clock, the reachability and the maps of each member.
 func (c *collector) members() {
 	// It takes two other members to tell whose clock is wrong, namely the clock that differs from most.
-	own, pair := milliseconds(c.ClockOffsetMS), livingOthers(c.Status) < 2
+	own := milliseconds(c.ClockOffsetMS)
+	pair := livingOthers(c.Status) < 2
 	if pair {
 		own = 0
 	} else if own.Abs() >= maxClockOffset {
@@ -329,7 +330,8 @@ func (c *collector) fitness() {
 			continue
 		}
 		misnamed = misnamed || len(m.Alone) > 0
-		if living++; living == 1 {
+		living++
+		if living == 1 {
 			differ = slices.Clone(m.Differ)
 		}
 		differ = slices.DeleteFunc(differ, func(name string) bool { return !slices.Contains(m.Differ, name) })
@@ -357,8 +359,10 @@ func (c *collector) fitness() {
 // redundancy adds the findings that leave some host without a replacement: absent members, maps
 // that only some members have, and missing or conflicting active roles.
 func (c *collector) redundancy() {
-	without, unkept := make(map[string][]string), make(map[string][]string) // Both list members by map name.
-	inactive := make(map[string]bool)                                       // inactive marks the maps for which no host is active.
+	// Both list members by map name.
+	without := make(map[string][]string)
+	unkept := make(map[string][]string)
+	inactive := make(map[string]bool) // inactive marks the maps for which no host is active.
 	// rivals lists the members that are active at once, by map name.
 	rivals := make(map[string][]string)
 	for _, m := range c.Members {

@@ -50,13 +50,15 @@ func (d Demand) MetBy(s status.Status, known List) (fit bool, reasons []string) 
 // restrict returns a copy of s without the problems of maps that are not in names.
 func restrict(s status.Status, names []string, known List) status.Status {
 	other := func(name string) bool { return !slices.Contains(names, name) }
-	wasReady, all := len(s.NotReady) == 0, s.Maps
+	wasReady := len(s.NotReady) == 0
+	all := s.Maps
 	s.NotReady = without(s.NotReady, func(reason string) bool {
 		about := waitOf(reason, s, known).Map
 		return about != "" && other(about)
 	})
 	s.Ready = s.Ready || !wasReady && len(s.NotReady) == 0
-	s.Maps, s.Unmatched = without(all, func(m status.MapStatus) bool { return other(m.Name) }), nil
+	s.Maps = without(all, func(m status.MapStatus) bool { return other(m.Name) })
+	s.Unmatched = nil
 	s.Members = slices.Clone(s.Members)
 	for i := range s.Members {
 		m := &s.Members[i]

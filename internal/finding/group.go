@@ -119,10 +119,12 @@ func merge(lines []string, about func(i int) (member, cause string)) []string {
 
 // groupOlder merges the lines that differ only in members, addresses and quantities.
 func groupOlder(lines []string, members []status.Member) []string {
-	nodes, addrs := make(map[string]bool), make(map[string]bool)
+	nodes := make(map[string]bool)
+	addrs := make(map[string]bool)
 	for _, m := range members {
 		if !m.Self {
-			nodes[m.Node], addrs[m.Addr] = true, true
+			nodes[m.Node] = true
+			addrs[m.Addr] = true
 		}
 	}
 	return merge(lines, func(i int) (member, cause string) { return splitCause(lines[i], nodes, addrs) })

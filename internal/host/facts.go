@@ -29,7 +29,8 @@ func Read(jiffies bool) (f Facts, err error) {
 	if err != nil {
 		return f, fmt.Errorf("list network interfaces: %w", err)
 	}
-	f.Interfaces, f.SecondNames = make(map[string]int), make(map[string]int)
+	f.Interfaces = make(map[string]int)
+	f.SecondNames = make(map[string]int)
 	f.HardwareAddresses = make(map[string][]byte)
 	for _, link := range links {
 		attrs := link.Attrs()
@@ -41,7 +42,9 @@ func Read(jiffies bool) (f Facts, err error) {
 	}
 	if jiffies {
 		j, err := mapwatch.ReadJiffies()
-		f.Hz, f.Jiffies, f.Monotonic = j.Hz, j.Now, j.Monotonic
+		f.Hz = j.Hz
+		f.Jiffies = j.Now
+		f.Monotonic = j.Monotonic
 		return f, err
 	}
 	f.Monotonic, err = Monotonic()

@@ -88,7 +88,8 @@ func (v *View) booted() (booted int64, took time.Duration, err error) {
 			return 0, 0, err
 		}
 		if after-before < took {
-			took, booted = after-before, wall.Add(-before).UnixNano()
+			took = after - before
+			booted = wall.Add(-before).UnixNano()
 		}
 		if took <= clockReading {
 			break
@@ -136,10 +137,14 @@ func (v *View) Begin(jiffies bool) error {
 	next := &schema.Host{}
 	if host != nil {
 		*next = *host
-	} else if next.Booted, _, err = v.booted(); err != nil {
-		return err
+	} else {
+		next.Booted, _, err = v.booted()
+		if err != nil {
+			return err
+		}
 	}
-	if next.Hz = f.Hz; f.Hz != 0 {
+	next.Hz = f.Hz
+	if f.Hz != 0 {
 		next.Jiffies = f.Jiffies - uint64(f.Monotonic.Seconds()*float64(f.Hz))
 	}
 	next.Interfaces, _ = next.Interfaces.Update(f.Interfaces, f.SecondNames)
@@ -165,7 +170,8 @@ func (v *View) ReadInterfaces() {
 		v.moved.Store(true)
 		return
 	}
-	next.Interfaces, next.HardwareAddresses = known, f.ethernet()
+	next.Interfaces = known
+	next.HardwareAddresses = f.ethernet()
 	v.host.Store(&next)
 }
 
@@ -244,7 +250,8 @@ func (v *View) Resume(saved Saved) {
 	} else {
 		known = present
 	}
-	next.Booted, next.Interfaces = saved.Booted, known
+	next.Booted = saved.Booted
+	next.Interfaces = known
 	if next.Hz == saved.Hz { // A new measurement can differ by one jiffy, so keep the saved one.
 		next.Jiffies = saved.Jiffies
 	}

@@ -18,7 +18,8 @@ func ContentsOf(m Map, keys []string) [][]reconcile.Content {
 		values := lookupAll(m.Map, len(keys), key)
 		memory := make([]reconcile.Content, len(values))
 		for i, value := range values {
-			memory[i], all[i] = reconcile.Content{Present: value != nil, Value: value}, memory[i:i+1]
+			memory[i] = reconcile.Content{Present: value != nil, Value: value}
+			all[i] = memory[i : i+1]
 		}
 	case *Translated:
 		for i, element := range m.lookupAll(len(keys), key) {

@@ -56,7 +56,8 @@ func (c Capacity) Within(m Map) Capacity {
 	if !several || copies.fallback == 0 || c.Writable < copies.fallback {
 		return c
 	}
-	c.Writable, c.Reason = copies.fallback, ""
+	c.Writable = copies.fallback
+	c.Reason = ""
 	if watched := copies.shape.MaxEntries - copies.fallback; c.Writable < watched {
 		c.Reason = fmt.Sprintf("into=%s holds only %d entries for the whole cluster, but this host's programs alone can have %d: load each fallback map with a greater max_entries (Katran: globalLruSize)",
 			copies.into.target, c.Writable, watched)

@@ -44,7 +44,8 @@ func (m *Translated) partsOf(watched mapwatch.Shape) diff.Parts {
 	if m == nil {
 		return diff.Parts{}
 	}
-	fields, cpus := &m.schema.Value, max(watched.CPUs, 1)
+	fields := &m.schema.Value
+	cpus := max(watched.CPUs, 1)
 	var state []byte
 	parts := diff.Parts{State: func(element []byte) []byte {
 		state = state[:0]
@@ -100,7 +101,8 @@ func (c *Changes) Shape() mapwatch.Shape { return c.of.Shape() }
 // Scan implements mapwatch.Scanner. It may call fn without elements.
 func (c *Changes) Scan(ctx context.Context, fn func(keys, values []byte, n int) error) error {
 	c.Result = diff.Result{All: true}
-	t, host := c.of.Fields(), c.of.Watched()[0].Shape()
+	t := c.of.Fields()
+	host := c.of.Watched()[0].Shape()
 	var shared sharedChunk
 	for index, r := range c.readers {
 		result, err := r.Read(ctx, c.StateOnly, func(keys, values []byte, n int) error {
@@ -112,7 +114,9 @@ func (c *Changes) Scan(ctx context.Context, fn func(keys, values []byte, n int) 
 					c.addGone(keys, host.KeyBytes)
 				}
 				shared.translate(t, scan.NewChunk(host, keys, values, n))
-				keys, values, n = shared.keys, shared.values, shared.count
+				keys = shared.keys
+				values = shared.values
+				n = shared.count
 			}
 			Sighted(c.of, index, keys, n)
 			return fn(keys, values, n)

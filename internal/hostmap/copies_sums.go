@@ -60,7 +60,8 @@ func (m *Copies) setSums(sums map[string][]byte, keys, values []byte, n int) {
 
 // elements yields the keys and values of a scan's chunk.
 func (m *Copies) elements(keys, values []byte, n int) iter.Seq2[[]byte, []byte] {
-	keyBytes, valueBytes := m.shape.KeyBytes, m.shape.ValueBytes
+	keyBytes := m.shape.KeyBytes
+	valueBytes := m.shape.ValueBytes
 	return func(yield func(key, value []byte) bool) {
 		for i := range n {
 			if !yield(keys[i*keyBytes:][:keyBytes], values[i*valueBytes:][:valueBytes]) {

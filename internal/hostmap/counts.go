@@ -134,7 +134,8 @@ func (m *Translated) Exchange(ops []mapwatch.TallyOp) {
 		m.tally.Exchange(ops)
 		return
 	}
-	own, of := make([]mapwatch.TallyOp, 0, len(ops)), make([]int, 0, len(ops))
+	own := make([]mapwatch.TallyOp, 0, len(ops))
+	of := make([]int, 0, len(ops))
 	for i, op := range ops {
 		key, err := m.HostKey(op.Key)
 		if err != nil { // A key without a host form cannot be in the kernel map.
@@ -142,7 +143,8 @@ func (m *Translated) Exchange(ops []mapwatch.TallyOp) {
 			continue
 		}
 		op.Key = key
-		own, of = append(own, op), append(of, i)
+		own = append(own, op)
+		of = append(of, i)
 	}
 	m.tally.Exchange(own)
 	for i, at := range of {

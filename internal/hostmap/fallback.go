@@ -35,7 +35,8 @@ func (m *otherMap) Apply(ops []mapwatch.Op) {
 	bytes := m.Map.Shape().ValueBytes
 	for i := range ops {
 		if op := &ops[i]; !op.Delete {
-			op.Value, op.Keep = op.Value[:bytes], nil
+			op.Value = op.Value[:bytes]
+			op.Keep = nil
 		}
 	}
 	m.Map.Apply(ops)

@@ -45,7 +45,8 @@ type Bound struct {
 // Begin marks as shared the keys that the entries already in the store need. The next scan then
 // reads their elements.
 func (h *Holder) Begin() {
-	h.subset, h.ending = h.To.Fields().subset, make(map[crdt.Slot]bool)
+	h.subset = h.To.Fields().subset
+	h.ending = make(map[crdt.Slot]bool)
 	for slot := range h.From.State.Store.Slots() {
 		switch e, known := h.From.State.Store.At(slot); {
 		case h.Link != nil:
@@ -191,7 +192,8 @@ func Refer(r *schema.Reference, from Map, e crdt.Entry, to Map) (key []byte, fit
 	if len(key) != to.Watched()[0].Shape().KeyBytes {
 		return nil, false
 	}
-	if t = to.Fields(); t != nil && t.schema.Key.Has() {
+	t = to.Fields()
+	if t != nil && t.schema.Key.Has() {
 		key = t.SharedKey(key)
 	}
 	return key, true

@@ -140,8 +140,11 @@ func (m plain) Contents(key []byte) ([]reconcile.Content, error) {
 func (plain) Unlisted(_, _ []byte) reconcile.Content { return reconcile.Content{} }
 func (plain) Instruct(r *reconcile.Map) {
 	r.Values.SetNormal(nil, nil, nil)
-	r.Values.IsBlank, r.Values.IsPristine, r.Values.AppendKept = nil, nil, nil
-	r.Numbers.Names, r.Conns.Deadlines.Of = nil, nil
+	r.Values.IsBlank = nil
+	r.Values.IsPristine = nil
+	r.Values.AppendKept = nil
+	r.Numbers.Names = nil
+	r.Conns.Deadlines.Of = nil
 }
 func (plain) Fields() *Translated       { return nil }
 func (m plain) Watched() []mapwatch.Map { return []mapwatch.Map{ports.Unwrap(m.Map)} }

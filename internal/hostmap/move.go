@@ -36,7 +36,8 @@ func Move(m Map, was *schema.Host, state *reconcile.Map, since int64, step func(
 }
 
 func (m *Translated) move(was *schema.Host, state *reconcile.Map, since int64, step func()) error {
-	is, shape := m.Host(), m.Map.Shape()
+	is := m.Host()
+	shape := m.Map.Shape()
 	raw := m.Map
 	other, agentOnly := raw.(*otherMap)
 	if agentOnly {
@@ -57,7 +58,9 @@ func (m *Translated) move(was *schema.Host, state *reconcile.Map, since int64, s
 					continue
 				}
 				element := m.renumbering(key, value, was, state.Store)
-				element.Reused, element.Row, element.AgentOnly = reused, row, agentOnly
+				element.Reused = reused
+				element.Row = row
+				element.AgentOnly = agentOnly
 				if state.Numbers.Renumbered(element, since) {
 					deletes = append(deletes, mapwatch.Op{Key: bytes.Clone(key), Delete: true})
 				}
@@ -87,6 +90,7 @@ func (m *Translated) renumbering(key, value []byte, was *schema.Host, store *crd
 	r.IsEntry = bytes.Equal(m.schema.Value.Steady(nil, r.Value, was), m.schema.Value.Steady(nil, e.Value, was))
 	keyErr, valueErr := m.Untranslatable(e.Key, e.Value)
 	next, _ := m.HostKey(e.Key)
-	r.Unresolved, r.NewKey = keyErr != nil || valueErr != nil, keyErr != nil || !bytes.Equal(next, key)
+	r.Unresolved = keyErr != nil || valueErr != nil
+	r.NewKey = keyErr != nil || !bytes.Equal(next, key)
 	return r
 }

@@ -38,7 +38,8 @@ type sightings struct {
 //   - With expiry, the agent must find even a just inserted element before it deletes a connection
 //     as idle.
 func newSightings(c option.Parsed, m *Copies) *sightings {
-	t, maps := m.Fields(), len(m.shared)
+	t := m.Fields()
+	maps := len(m.shared)
 	if c.Into == "" || maps == 1 || t != nil && t.schema.Key.Has() || c.IdleTimeout > 0 || c.Expire > 0 {
 		return nil
 	}
@@ -121,7 +122,8 @@ func (s *sightings) endRenewal(complete bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if complete {
-		s.filters, s.added = s.next, 0
+		s.filters = s.next
+		s.added = 0
 	}
 	s.next = nil
 }

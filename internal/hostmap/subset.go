@@ -84,7 +84,8 @@ func (s *Subset) hold(key []byte) (h hold, first bool) {
 func (s *Subset) release(h hold) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.holds[h]--; s.holds[h] == 0 {
+	s.holds[h]--
+	if s.holds[h] == 0 {
 		delete(s.holds, h)
 	}
 }
@@ -157,7 +158,8 @@ func (m *Translated) hide(c *mapwatch.Change) (stays bool) {
 		return false
 	}
 	if c.Kind == mapwatch.Updated && !m.subset.Holds(c.Key, c.Value) {
-		c.Kind, c.Value = mapwatch.Deleted, nil
+		c.Kind = mapwatch.Deleted
+		c.Value = nil
 	}
 	return !m.subset.InKey(c.Key)
 }

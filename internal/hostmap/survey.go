@@ -45,7 +45,8 @@ type Obstacles struct {
 // Unresolved returns how many entries wait for a missing table row that does not keep the host from
 // taking traffic. row describes one of the missing rows.
 func (o Obstacles) Unresolved() (entries int, row string) {
-	if entries = o.Excused.Entries + o.Removed.Entries; entries > 0 {
+	entries = o.Excused.Entries + o.Removed.Entries
+	if entries > 0 {
 		row = cmp.Or(o.Excused.Why, o.Removed.Why, errors.New("'mapgossip rehearse' names the rows")).Error()
 	}
 	return entries, row
@@ -57,7 +58,10 @@ type Count struct {
 	Why     error
 }
 
-func (c *Count) add(why error) { c.Entries, c.Why = c.Entries+1, why }
+func (c *Count) add(why error) {
+	c.Entries++
+	c.Why = why
+}
 
 // Obstacles returns the unwritable entries that the last complete walk over the store found. Blocked is
 // set only on standby, because an active host learns of those entries from its failed writes.
@@ -73,7 +77,8 @@ func (s *Survey) Obstacles(state *reconcile.Map) Obstacles {
 
 // Step visits the next batch of entries. Call it each second. now is a time on the boot clock.
 func (s *Survey) Step(b Bound, now int64) {
-	t, slots := b.Fields(), b.State.Store.Slots()
+	t := b.Fields()
+	slots := b.State.Store.Slots()
 	if t == nil || t.tables == nil && t.subset == nil {
 		*s = Survey{}
 		return

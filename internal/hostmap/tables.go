@@ -60,7 +60,8 @@ func (o *Opener) tableTypes(c option.Parsed, id uint32) schema.TableTypes {
 		if shape := m.Shape(); shape.ID == id || shape.IsPerCPU() {
 			return key, value, errors.New("a table is another map than this one, with one value for all CPUs")
 		}
-		if key, value, err = option.HostTypes(c.MapConfig, m); err != nil { // The object file of the option Types may lack the table.
+		key, value, err = option.HostTypes(c.MapConfig, m)
+		if err != nil { // The object file of the option Types may lack the table.
 			return option.HostTypes(option.MapConfig{}, m)
 		}
 		return key, value, nil
@@ -95,7 +96,8 @@ func (t *tables) join(facts *schema.Host) *schema.Host {
 // setLocked replaces one table.
 func (t *tables) setLocked(i int, table schema.Table) {
 	t.inForce = slices.Clone(t.inForce)
-	t.inForce[i], t.changes.Rows = table, true
+	t.inForce[i] = table
+	t.changes.Rows = true
 	t.joined.Store(nil)
 }
 
@@ -115,7 +117,9 @@ func (t *tables) readLocked() (changed bool) {
 			table, moved := learn(t.inForce[i], parseRows(rows))
 			t.setLocked(i, table)
 			t.noteLostLocked(t.rows[i], &table)
-			t.rows[i], t.changes.Moved, changed = rows, t.changes.Moved || moved, true
+			t.rows[i] = rows
+			t.changes.Moved = t.changes.Moved || moved
+			changed = true
 		}
 	}
 	return changed
@@ -180,7 +184,8 @@ func parseRows(rows []byte) (parsed []schema.Row) {
 	for text := string(rows); len(rows) > 0; {
 		end := 9 + int(rows[8])
 		parsed = append(parsed, schema.Row{Number: binary.NativeEndian.Uint64(rows), Name: text[9:end]})
-		rows, text = rows[end:], text[end:]
+		rows = rows[end:]
+		text = text[end:]
 	}
 	return parsed
 }

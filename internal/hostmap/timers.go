@@ -119,7 +119,8 @@ func (m *Translated) ImplyTimers(idle time.Duration) error {
 		return err
 	}
 	old := m.timers
-	if m.timers = t; old == nil {
+	m.timers = t
+	if old == nil {
 		return nil
 	}
 	if t != nil {

@@ -106,7 +106,8 @@ func (w *Windows) Exchange(ops []mapwatch.TallyOp) {
 			continue
 		}
 		e := w.elements[string(op.Key)]
-		if e.Exchange(op.Own); e.Shared(now) {
+		e.Exchange(op.Own)
+		if e.Shared(now) {
 			w.shared[string(op.Key)] = e
 		}
 	}
@@ -115,7 +116,8 @@ func (w *Windows) Exchange(ops []mapwatch.TallyOp) {
 // readLocked reads the elements, adds the pending remote counts to them, and sets each Err. It
 // returns the elements that need another addition.
 func (w *Windows) readLocked(elements []*mapwatch.TallyOp) (due []*mapwatch.TallyOp) {
-	cpus, n := max(w.shape.CPUs, 1), len(w.counters)
+	cpus := max(w.shape.CPUs, 1)
+	n := len(w.counters)
 	ops := make([]mapwatch.WindowOp, cpus*len(elements))
 	numbers := make([]uint64, 2*n*len(ops))
 	for i := range ops {
@@ -151,7 +153,8 @@ func (w *Windows) Urgent(limit int) (keys []string) {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	now, all := w.now(), make([]candidate, 0, len(w.shared))
+	now := w.now()
+	all := make([]candidate, 0, len(w.shared))
 	for key, e := range w.shared {
 		if e.Shared(now) {
 			all = append(all, candidate{key, e.Urgency(now)})

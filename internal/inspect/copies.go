@@ -40,7 +40,8 @@ func (l Lookup) Copies(self string, answers []gossip.Answer[gossip.Copy], layout
 	p := l.printer()
 	all := []Copy{{Node: self, Self: true, Entry: p.copy(l.Key, l.Own)}}
 	for _, a := range answers {
-		c, err := Copy{Node: a.Node}, a.Err
+		c := Copy{Node: a.Node}
+		err := a.Err
 		if err == nil {
 			err = fits(l.Shape, a.Value)
 		}
@@ -58,7 +59,9 @@ func (l Lookup) Copies(self string, answers []gossip.Answer[gossip.Copy], layout
 			return slices.Contains(o.Members, a.Node) && !slices.Contains(o.Members, self)
 		})
 		if c.Entry != nil && differs {
-			c.Entry.ValueAges, c.Entry.ValueShown = "", "" // That member declares other fields, so its times may be on another clock.
+			// That member declares other fields, so its times may be on another clock.
+			c.Entry.ValueAges = ""
+			c.Entry.ValueShown = ""
 		}
 		all = append(all, c)
 	}

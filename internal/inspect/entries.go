@@ -34,11 +34,14 @@ func Entries(ctx context.Context, from Source, tombstones bool, fn func([]Entry)
 			return nil
 		}
 		p.use(kernel)
-		entries, fields := make([]Entry, len(copies)), p.fields.Fingerprint()
+		entries := make([]Entry, len(copies))
+		fields := p.fields.Fingerprint()
 		for i := range copies {
 			entries[i] = p.listed(copies[i])
 			if e := &entries[i]; fields != "" && !e.Deleted {
-				e.SharedKey, e.SharedValue, e.SharedFields = hex.EncodeToString(copies[i].Key), hex.EncodeToString(copies[i].Value), fields
+				e.SharedKey = hex.EncodeToString(copies[i].Key)
+				e.SharedValue = hex.EncodeToString(copies[i].Value)
+				e.SharedFields = fields
 			}
 		}
 		return fn(entries)
@@ -80,7 +83,8 @@ func (c *chunk) fill(m Map, next, end crdt.Slot, tombstones bool) crdt.Slot {
 		c.memory = make([]byte, 0, max(most, min(chunkBytes, ChunkSlots*most)))
 	}
 	c.entries = c.entries[:0]
-	memory, floor := c.memory, m.State.Store.Progress().Floor()
+	memory := c.memory
+	floor := m.State.Store.Progress().Floor()
 	for end = min(end, next+ChunkSlots); next < end; next++ {
 		e, known := m.State.Store.At(next)
 		if !known || e.Deleted && (!tombstones || e.Version.Time.Wall <= floor) {

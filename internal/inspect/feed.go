@@ -55,7 +55,11 @@ type Notice struct {
 
 // SetWriter notes who made the change that a hook captured. It keeps no reference to c.
 func (x *Notice) SetWriter(c *mapwatch.Change) {
-	x.hooked, x.source, x.pid, x.cpu, x.comm = true, c.Source, c.PID, c.CPU, c.Comm
+	x.hooked = true
+	x.source = c.Source
+	x.pid = c.PID
+	x.cpu = c.CPU
+	x.comm = c.Comm
 }
 
 func (x *Notice) bytes() int { return len(x.Key) + len(x.Value) }
@@ -66,7 +70,8 @@ func (p *printer) change(x Notice, lost uint64) Change {
 	p.declared = x.Declared
 	c := Change{Entry: p.passing(x.Copy), Origin: OriginLocal, Lost: lost}
 	if x.From != "" {
-		c.Origin, c.From = OriginRemote, x.From
+		c.Origin = OriginRemote
+		c.From = x.From
 	}
 	if x.Version.Time.Wall != 0 {
 		c.LagMS = phrase.Milliseconds(time.Duration(x.Merged - x.Version.Time.Wall))
@@ -118,7 +123,8 @@ func (to *Feed) Deliver(state *reconcile.Map) {
 		f.put(to.notices)
 	}
 	clear(to.notices)
-	to.notices, to.bytes = to.notices[:0], 0
+	to.notices = to.notices[:0]
+	to.bytes = 0
 }
 
 // End notifies the followers that no more changes will come, and gives them the reason.

@@ -39,7 +39,8 @@ type test func(b []byte) bool
 //
 // Errors wrap keytext.ErrKey.
 func parseFilter(text string, t types) (filter, error) {
-	if text = strings.TrimSpace(text); text == "" {
+	text = strings.TrimSpace(text)
+	if text == "" {
 		return nil, nil
 	}
 	whole, err := t.parseTerm(text)
@@ -103,14 +104,16 @@ func (t *types) parseValue(text string) (want, mask []byte, err error) {
 	hasFields := len(t.value.Fields) > 0
 	whole, isWhole := strings.CutPrefix(text, "value=")
 	if hasFields && strings.ContainsAny(text, "=:") {
-		if want, mask, err = t.value.ParsePattern(text); err == nil {
+		want, mask, err = t.value.ParsePattern(text)
+		if err == nil {
 			return want, mask, nil
 		}
 	}
 	if !isWhole {
 		return nil, nil, err
 	}
-	if want, mask, err = t.value.ParsePattern(whole); err == nil && len(want) != t.shape.ValueBytes {
+	want, mask, err = t.value.ParsePattern(whole)
+	if err == nil && len(want) != t.shape.ValueBytes {
 		err = fmt.Errorf("want %d bytes in hex", t.shape.ValueBytes)
 	}
 	return want, mask, err

@@ -91,7 +91,8 @@ func (f *Follower) put(notices []Notice) {
 		if len(f.queue) == cap(f.queue) && f.head > len(f.queue)/2 {
 			n := copy(f.queue, f.queue[f.head:])
 			clear(f.queue[n:])
-			f.queue, f.head = f.queue[:n], 0
+			f.queue = f.queue[:n]
+			f.head = 0
 		}
 		f.queue = append(f.queue, *x)
 		f.bytes += x.bytes()
@@ -120,8 +121,10 @@ func (f *Follower) popLocked() Notice {
 	x := f.queue[f.head]
 	f.queue[f.head] = Notice{}
 	f.bytes -= x.bytes()
-	if f.head++; f.head == len(f.queue) {
-		f.queue, f.head = f.queue[:0], 0
+	f.head++
+	if f.head == len(f.queue) {
+		f.queue = f.queue[:0]
+		f.head = 0
 	}
 	return x
 }

@@ -44,8 +44,10 @@ func Members(known []gossip.Member, census gossip.Census) []status.Member {
 func MarkUnproven(members []status.Member, outdated map[string][]string) {
 	for i := range members {
 		if m := &members[i]; len(outdated[m.Name]) > 0 {
-			if m.Unproven = withoutCounts(outdated[m.Name], true); m.InSync {
-				m.InSync, m.WhyNot = false, []string{"has not confirmed " + strings.Join(m.Unproven, ", ") + " since the command began"}
+			m.Unproven = withoutCounts(outdated[m.Name], true)
+			if m.InSync {
+				m.InSync = false
+				m.WhyNot = []string{"has not confirmed " + strings.Join(m.Unproven, ", ") + " since the command began"}
 			}
 		}
 	}
@@ -159,7 +161,8 @@ func whyNot(m gossip.Member, census gossip.Census) []string {
 				own = append(own, other)
 			}
 		}
-		if slices.Sort(own); len(m.Alone) == 0 {
+		slices.Sort(own)
+		if len(m.Alone) == 0 {
 			if like := phrase.Similar(name, own); like != "" {
 				add("has map %s, which may be map %s of %s under another name", like, name, phrase.Some(census.Owners[name]))
 			}

@@ -50,15 +50,18 @@ func Search(ctx context.Context, from Source, q Query) (Page, error) {
 	var counted []reconcile.Copy
 	if err := from.Read(ctx, func(now Map) error {
 		m, end, counted = Map{Shape: now.Shape, Kernel: now.Kernel, Declared: now.Declared, Expire: now.Expire}, now.State.Store.Slots(), now.Counts.Entryless()
-		if host = m.Shape; m.Kernel != nil {
+		host = m.Shape
+		if m.Kernel != nil {
 			watched := m.Kernel.Watched()[0].Shape()
-			host.KeyBytes, host.ValueBytes = watched.KeyBytes, watched.ValueBytes
+			host.KeyBytes = watched.KeyBytes
+			host.ValueBytes = watched.ValueBytes
 		}
 		return nil
 	}); err != nil {
 		return Page{}, err
 	}
-	p.declared, p.expire = m.Declared, m.Expire
+	p.declared = m.Declared
+	p.expire = m.Expire
 	p.use(m.Kernel)
 	wanted, err := parseFilter(q.Text, types{host, m.Declared, p.key, p.value})
 	if err != nil {
@@ -139,7 +142,8 @@ func (s *selection) add(c *reconcile.Copy) {
 	case s.bound == nil || s.toward(c.Key, s.bound) < 0:
 		kept := *c
 		kept.Key, kept.Value = bytes.Clone(c.Key), bytes.Clone(c.Value)
-		if s.nearest = append(s.nearest, kept); len(s.nearest) >= 2*s.query.Limit {
+		s.nearest = append(s.nearest, kept)
+		if len(s.nearest) >= 2*s.query.Limit {
 			s.trim()
 		}
 	}

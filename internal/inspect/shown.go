@@ -79,7 +79,8 @@ func (p *printer) valueShown(value, element []byte, ages []layout.Replacement) s
 	known := len(element) == len(value) && p.fields.Map.Shape().CPUs == 0 && bytes.Equal(mask, schema.LocalMask(part, element))
 	shown := p.fields.ShowValue(value)
 	for i, bits := range mask {
-		if shown[i] &^= bits; known {
+		shown[i] &^= bits
+		if known {
 			shown[i] |= element[i] & bits
 		}
 	}

@@ -88,7 +88,8 @@ func ParsePrefix(text string) (prefix netip.Prefix) {
 		}
 		return prefix
 	}
-	if prefix, _ = netip.ParsePrefix(text); prefix.Addr().Is4In6() && prefix.Bits() <= 32 {
+	prefix, _ = netip.ParsePrefix(text)
+	if prefix.Addr().Is4In6() && prefix.Bits() <= 32 {
 		prefix = netip.PrefixFrom(prefix.Addr(), 96+prefix.Bits())
 	}
 	return prefix
@@ -97,9 +98,11 @@ func ParsePrefix(text string) (prefix netip.Prefix) {
 // CheckRange returns an error if the kernel would refuse a key of the right size: an index or a
 // prefix length is too large.
 func CheckRange(key []byte, shape *mapwatch.Shape) error {
-	what, most := "index", shape.MaxEntries-1
+	what := "index"
+	most := shape.MaxEntries - 1
 	if shape.Type == mapwatch.TypeLPMTrie {
-		what, most = "prefix length", 8*(len(key)-lengthBytes)
+		what = "prefix length"
+		most = 8 * (len(key) - lengthBytes)
 	} else if !shape.IsArray() {
 		return nil
 	}

@@ -44,7 +44,8 @@ func Declare(option, profile string) Declaration {
 
 // Fits returns an error if a map of that shape cannot have keys of the declared kind.
 func (d Declaration) Fits(shape *mapwatch.Shape) error {
-	trie, size := shape.Type == mapwatch.TypeLPMTrie, shape.KeyBytes
+	trie := shape.Type == mapwatch.TypeLPMTrie
+	size := shape.KeyBytes
 	fits := map[string]bool{"": true, Prefix: trie && addressBytes(shape) > 0, MAC: !trie && size == 6, IPv6: !trie && size == 16,
 		IPv4: !trie && addressBytes(shape) == 4, Port: !trie && slices.Contains([]int{2, 4, 8}, size)}
 	if fits[strings.TrimSuffix(d.Kind, "-host-order")] {
@@ -120,7 +121,8 @@ func (d Declaration) AppendPrefix(dst []byte, prefix netip.Prefix, shape *mapwat
 	if shape.Type == mapwatch.TypeLPMTrie {
 		dst = binary.NativeEndian.AppendUint32(dst, uint32(prefix.Bits()))
 	}
-	address, size := prefix.Masked().Addr().As16(), addressBytes(shape)
+	address := prefix.Masked().Addr().As16()
+	size := addressBytes(shape)
 	d.reorder(address[12:])
 	return append(dst, address[16-size:]...)
 }

@@ -128,7 +128,8 @@ func (t *Types) ParseValue(input json.RawMessage) (Input, error) {
 	if err != nil && t.Value.Known() {
 		value, times, timedErr := layout.ParseJSONExcept(&t.Value, input, isTime)
 		if len(times) > 0 {
-			in, err = Input{Text: Timed{value, times}.String()}, timedErr
+			in = Input{Text: Timed{value, times}.String()}
+			err = timedErr
 		}
 	}
 	if err == nil && in.Bytes == nil && in.Text == "" {

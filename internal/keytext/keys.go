@@ -86,7 +86,8 @@ func (p *keyParser) parse(text string, by layout.Layout) error {
 	if digits, is := layout.Hex(text); is && len(digits) == p.bytes {
 		p.whole(digits)
 		if isTyped && isWhole(mask) && by.Format(typed) == text {
-			if p.whole(typed); len(p.found) > 1 && IsNumber(&by) && strings.Trim(text, "0123456789") == "" {
+			p.whole(typed)
+			if len(p.found) > 1 && IsNumber(&by) && strings.Trim(text, "0123456789") == "" {
 				p.number = typed
 			}
 		}
@@ -164,7 +165,8 @@ func (p *keyParser) octets(text string) {
 	}
 	if !isHex {
 		if b, ok := decimals(text, p.bytes); ok {
-			if p.whole(b); isKey {
+			p.whole(b)
+			if isKey {
 				return
 			}
 		}
@@ -202,7 +204,9 @@ func (p *keyParser) address(text string) {
 	if !prefix.IsValid() {
 		return
 	}
-	data, bits, b := p.bytes, prefix.Bits(), prefix.Addr().AsSlice()
+	data := p.bytes
+	bits := prefix.Bits()
+	b := prefix.Addr().AsSlice()
 	if p.trie {
 		data -= 4
 	}
@@ -325,7 +329,8 @@ func Resolve(k Keys, has func(key []byte) (bool, error), each func(visit func(ke
 	var found []string
 	err := each(func(match []byte) error {
 		if k.Match(match) {
-			key, found = bytes.Clone(match), append(found, hex.EncodeToString(match))
+			key = bytes.Clone(match)
+			found = append(found, hex.EncodeToString(match))
 		}
 		if len(found) > most {
 			return errMany

@@ -72,7 +72,8 @@ func (l *Loop) TryIterate(event func()) bool {
 func (l *Loop) iterate(event func()) {
 	l.Step()
 	l.visited = false
-	if event(); !l.visited {
+	event()
+	if !l.visited {
 		l.finish()
 	}
 	l.lock <- struct{}{}

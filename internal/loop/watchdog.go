@@ -46,15 +46,20 @@ func (l *Loop) Guard(ctx context.Context, run func(context.Context) error, align
 		case err := <-ended:
 			return err
 		case <-stopping:
-			stopping, overdue = nil, time.After(stopLimit)
+			stopping = nil
+			overdue = time.After(stopLimit)
 		case <-overdue:
 			return fmt.Errorf("%w: it has not stopped within %v: %s", ErrStuck, stopLimit, callPaths())
 		case <-next.C:
 			next.Reset(align(stuckTick))
 			if steps := l.steps.Load(); steps != seen {
-				seen, silent = steps, 0
-			} else if silent++; silent >= stuckTicks {
-				return fmt.Errorf("%w: its owner goroutine has made no progress for %v: %s", ErrStuck, stuckTicks*stuckTick, callPaths())
+				seen = steps
+				silent = 0
+			} else {
+				silent++
+				if silent >= stuckTicks {
+					return fmt.Errorf("%w: its owner goroutine has made no progress for %v: %s", ErrStuck, stuckTicks*stuckTick, callPaths())
+				}
 			}
 		}
 	}

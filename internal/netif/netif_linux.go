@@ -22,7 +22,8 @@ func List() ([]netlink.Link, error) {
 	}
 	links := make([]netlink.Link, len(messages))
 	for i, message := range messages {
-		if links[i], err = netlink.LinkDeserialize(nil, message); err != nil {
+		links[i], err = netlink.LinkDeserialize(nil, message)
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -67,7 +67,8 @@ const (
 // ListFaults returns the Faults of each map, and the names and targets that are invalid or repeated.
 // Each Fault identifies its map by the index in maps.
 func ListFaults(maps []MapConfig) (faults []Fault) {
-	names, targets := map[string]bool{}, map[string]string{}
+	names := map[string]bool{}
+	targets := map[string]string{}
 	for i, m := range maps {
 		fault := func(name, format string, args ...any) {
 			faults = append(faults, Fault{Field: "Maps", Map: i, Option: name, Err: fmt.Errorf(format, args...)})

@@ -26,7 +26,8 @@ func (s Set) Inherit() Set {
 					continue
 				}
 				c := *kept
-				c.Deletes, c.Expire = cmp.Or(c.Deletes, keeper.Deletes), cmp.Or(c.Expire, keeper.Expire)
+				c.Deletes = cmp.Or(c.Deletes, keeper.Deletes)
+				c.Expire = cmp.Or(c.Expire, keeper.Expire)
 				changed = adopt(kept, c) || changed
 				if own[i].IdleTimeout == 0 {
 					c = *kept
@@ -76,7 +77,8 @@ func (s Set) Groups() (groups [][]string) {
 		for at := 0; at < len(group); at++ {
 			for i := range s {
 				if !placed[i] && (s.precedes(i, group[at]) || s.precedes(group[at], i)) {
-					placed[i], group = true, append(group, i)
+					placed[i] = true
+					group = append(group, i)
 				}
 			}
 		}

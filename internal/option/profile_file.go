@@ -58,11 +58,13 @@ func (p *Parsed) HasBuiltInProfile() bool { return p.Profile != "" && !HasProfil
 func ProfileOf(o MapOptions) (p profile.Profile, err error) {
 	text := o.ProfileText
 	if text == "" || !profile.IsFile(o.Profile) {
-		if text, err = ProfileText(o.Profile); err != nil {
+		text, err = ProfileText(o.Profile)
+		if err != nil {
 			return p, err
 		}
 	}
-	if p, err = profile.Parse(o.Profile, text); err != nil {
+	p, err = profile.Parse(o.Profile, text)
+	if err != nil {
 		return p, err
 	}
 	for _, m := range p.Maps {
@@ -84,7 +86,8 @@ func checkProfileOptions(m profile.Map) error {
 		allowed = append(allowed, o.Name)
 		if value, has := m.Options[o.Name]; has {
 			var c MapConfig
-			if value = strings.TrimSpace(value); value == "" {
+			value = strings.TrimSpace(value)
+			if value == "" {
 				return fmt.Errorf("%s has no value: write one, or remove the line", o.Name)
 			}
 			if err := c.Set(o.Name, value); err != nil {

@@ -46,7 +46,10 @@ func (p Parsed) isFor(node string) bool {
 // MapAt returns the configuration of one map that a pattern has matched at target.
 func MapAt(pattern Parsed, name, target string) Parsed {
 	m := pattern
-	m.Name, m.Target, m.Exclude, m.excluded = name, target, "", nil
+	m.Name = name
+	m.Target = target
+	m.Exclude = ""
+	m.excluded = nil
 	return m
 }
 

@@ -12,7 +12,8 @@ import (
 // or else from the kernel.
 func HostTypes(m MapConfig, of mapwatch.Map) (key, value schema.Type, err error) {
 	shape := of.Shape()
-	key.Bytes, value.Bytes = shape.KeyBytes, shape.ValueBytes
+	key.Bytes = shape.KeyBytes
+	value.Bytes = shape.ValueBytes
 	if m.Types != "" {
 		key.Layout, value.Layout, err = FileTypes(m.Types, shape)
 	} else {

@@ -52,7 +52,8 @@ type builder struct {
 func (b *builder) add(path string, offset int) { b.addWord(path + "@" + strconv.Itoa(offset)) }
 
 func (b *builder) addWord(word string) {
-	if b.bytes += len(word) + 1; b.bytes <= MaxBytes {
+	b.bytes += len(word) + 1
+	if b.bytes <= MaxBytes {
 		b.words = append(b.words, word)
 	}
 }
@@ -122,7 +123,8 @@ func parse(outline string) members {
 		path, digits, _ := strings.Cut(word, "@")
 		offset, err := strconv.ParseUint(digits, 10, 31)
 		if _, twice := m.offsets[path]; err == nil && !twice {
-			m.paths, m.offsets[path] = append(m.paths, path), int(offset)
+			m.paths = append(m.paths, path)
+			m.offsets[path] = int(offset)
 		}
 	}
 	slices.SortStableFunc(m.paths, func(a, b string) int { return m.offsets[a] - m.offsets[b] })

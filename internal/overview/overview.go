@@ -84,13 +84,15 @@ func groupMembers(members []status.Member, named []string) (listed []status.Memb
 	for _, m := range members {
 		kind := kindOf(m)
 		if len(examples[kind]) < listedPerKind || slices.Contains(named, m.Node) {
-			examples[kind], listed = append(examples[kind], len(listed)), append(listed, m)
+			examples[kind] = append(examples[kind], len(listed))
+			listed = append(listed, m)
 			continue
 		}
 		at := place{examples[kind][0], m.Zone}
 		i, known := places[at]
 		if !known {
-			i, alike = len(alike), append(alike, Alike{Like: at.like, Zone: at.zone})
+			i = len(alike)
+			alike = append(alike, Alike{Like: at.like, Zone: at.zone})
 			places[at] = i
 		}
 		alike[i].Nodes = append(alike[i].Nodes, m.Node)

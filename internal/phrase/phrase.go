@@ -34,13 +34,15 @@ func List(items []string, separator string) string {
 // Similar returns the candidate of which text is probably a misspelling, or "". It allows two
 // edits, or fewer in a short word.
 func Similar(text string, candidates []string) string {
-	best, found := min(2, (len(text)+1)/3), ""
+	best := min(2, (len(text)+1)/3)
+	found := ""
 	for _, c := range candidates {
 		if max(len(text)-len(c), len(c)-len(text)) > best { // The distance is at least that difference.
 			continue
 		}
 		if d := distance(text, c); d <= best && (found == "" || d < best) {
-			best, found = d, c
+			best = d
+			found = c
 		}
 	}
 	return found
@@ -49,7 +51,9 @@ func Similar(text string, candidates []string) string {
 // distance counts the letters to insert, delete, replace or swap with a neighbour to turn
 // a into b (optimal string alignment).
 func distance(a, b string) int {
-	before, row, next := make([]int, len(b)+1), make([]int, len(b)+1), make([]int, len(b)+1)
+	before := make([]int, len(b)+1)
+	row := make([]int, len(b)+1)
+	next := make([]int, len(b)+1)
 	for j := range row {
 		row[j] = j
 	}

@@ -104,7 +104,8 @@ func (a *Allocators) open(kernel mapwatch.Kernel, c Config) error {
 	}
 	types, typesErr := typesOf(a.inner, c.Types)
 	for _, spec := range c.Allocators {
-		port, err := portField{}, typesErr
+		port := portField{}
+		err := typesErr
 		if err == nil {
 			port, err = types.port(spec.Port, spec.When)
 		}
@@ -238,7 +239,8 @@ func (t mapTypes) reference(text string) (*schema.Reference, error) {
 // port compiles the expression of a port, and the condition under which an element has one.
 func (t mapTypes) port(text, when string) (port portField, err error) {
 	port.text = text
-	if port.Reference, err = t.reference(text); err == nil && when != "" {
+	port.Reference, err = t.reference(text)
+	if err == nil && when != "" {
 		port.when, err = schema.CompileWhen(when, t.key, t.value)
 	}
 	return port, err

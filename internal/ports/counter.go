@@ -80,11 +80,13 @@ func (a *Allocators) addCounter(c *counterMap, types mapTypes) (err error) {
 		return fmt.Errorf("%w: a port of %d bytes is no number: name only its own bytes", option.ErrConfig, size)
 	}
 	if c.spec.Of != "" {
-		if c.holder, err = types.reference(c.spec.Of); err != nil {
+		c.holder, err = types.reference(c.spec.Of)
+		if err != nil {
 			return fmt.Errorf("%w: %w", option.ErrConfig, err)
 		}
 	}
-	if c.err = c.open(); c.err != nil && !errors.Is(c.err, mapwatch.ErrNotFound) { // A missing map may appear later.
+	c.err = c.open()
+	if c.err != nil && !errors.Is(c.err, mapwatch.ErrNotFound) { // A missing map may appear later.
 		return c.err
 	}
 	a.counters = slices.Insert(a.counters, 0, c)
@@ -114,12 +116,16 @@ func (c *counterMap) open() error {
 		field := mapwatch.Counter(c.field)
 		// Without the atomic add, the counter is overwritten, and a port that a program allocates
 		// in that instant can be allocated again.
-		if c.adder, err = m.Window(field, []mapwatch.Counter{field}, types.value.Layout); err != nil {
+		c.adder, err = m.Window(field, []mapwatch.Counter{field}, types.value.Layout)
+		if err != nil {
 			c.adder = nil
 		}
 	}
-	c.counters, c.started, c.validation = m, false, counterValidation{}
-	c.runs, c.due = make(map[string]freeRun), make(map[string]bool)
+	c.counters = m
+	c.started = false
+	c.validation = counterValidation{}
+	c.runs = make(map[string]freeRun)
+	c.due = make(map[string]bool)
 	return nil
 }
 
@@ -143,8 +149,10 @@ func (c *counterMap) compile(shape mapwatch.Shape, types mapTypes) error {
 	}
 	c.field = schema.Counter{At: at, Bytes: size}
 	for i, bound := range []*option.Bound{c.spec.From, cmp.Or(c.spec.To, &option.Bound{Port: math.MaxUint64})} {
-		if c.bounds[i].port = bound.Port; bound.Member != "" {
-			if c.bounds[i].member, err = types.reference(bound.Member); err != nil {
+		c.bounds[i].port = bound.Port
+		if bound.Member != "" {
+			c.bounds[i].member, err = types.reference(bound.Member)
+			if err != nil {
 				return err
 			}
 		} else if bound.Port != math.MaxUint64 && bound.Port>>(8*size) != 0 {
@@ -161,7 +169,8 @@ func (c *counterMap) close() (err error) {
 	if c.counters != nil {
 		err = errors.Join(err, c.counters.Close())
 	}
-	c.counters, c.adder = nil, nil
+	c.counters = nil
+	c.adder = nil
 	return err
 }
 
@@ -223,8 +232,11 @@ func (c *counterMap) eachPort(v view, fn func(counter string, port uint64)) {
 			value = v.HostValue(value)
 		} else if _, queued := v.Waiting(slot); !queued {
 			continue
-		} else if value, _ = c.elements.Lookup(key); value == nil {
-			continue
+		} else {
+			value, _ = c.elements.Lookup(key)
+			if value == nil {
+				continue
+			}
 		}
 		if counter, port, ok := c.portIn(key, value); ok {
 			fn(counter, port)
@@ -280,7 +292,8 @@ func (c *counterMap) maintain(v view) {
 		c.close()
 	}
 	if c.counters == nil {
-		if c.err = c.open(); c.err != nil {
+		c.err = c.open()
+		if c.err != nil {
 			return
 		}
 	}
@@ -292,10 +305,12 @@ func (c *counterMap) maintain(v view) {
 	if !c.started {
 		for e := range v.entries() {
 			if key, _, ok := c.portOf(v, e); ok {
-				c.due[key], c.adopted = true, c.adopted || e.Version.Member != v.Self
+				c.due[key] = true
+				c.adopted = c.adopted || e.Version.Member != v.Self
 			}
 		}
-		if c.started = true; c.holder == nil {
+		c.started = true
+		if c.holder == nil {
 			c.due[c.onlyKey()] = true
 		}
 	}
@@ -313,7 +328,8 @@ func (c *counterMap) maintain(v view) {
 	if c.err == nil {
 		c.runs = present // This drops the counters that were deleted.
 	}
-	if c.validate(v); !c.validation.failed {
+	c.validate(v)
+	if !c.validation.failed {
 		c.moveDue(v)
 	}
 	c.throttle(stop())
@@ -332,7 +348,8 @@ func (c *counterMap) advance(key string, r freeRun, element []byte) {
 	if element != nil {
 		r = r.at(c.load(element), c.kernel.Now())
 	}
-	if c.runs[key] = r; r.free <= r.few || element == nil {
+	c.runs[key] = r
+	if r.free <= r.few || element == nil {
 		c.due[key] = true
 	}
 }
@@ -344,7 +361,8 @@ func (c *counterMap) moveDue(v view) {
 		return
 	}
 	stop := cputime.For(c.kernel)()
-	due, used := c.due, make(map[string][]uint64, len(c.due))
+	due := c.due
+	used := make(map[string][]uint64, len(c.due))
 	if c.adopted {
 		c.eachPort(v, func(counter string, port uint64) {
 			if due[counter] {
@@ -371,7 +389,8 @@ func (c *counterMap) move(due map[string]bool, used map[string][]uint64, waterma
 			continue
 		}
 		next := c.load(element)
-		if c.runs[key] = r; r.from == next {
+		c.runs[key] = r
+		if r.from == next {
 			continue
 		}
 		if r.from>>(8*c.field.Bytes) != 0 {
@@ -415,7 +434,8 @@ func (c *counterMap) place(key string, element []byte, used []uint64, watermark 
 	if element == nil {
 		return r, false
 	}
-	ports, next := portRange{c.bounds[0].in(element), c.bounds[1].in(element)}, c.load(element)
+	ports := portRange{c.bounds[0].in(element), c.bounds[1].in(element)}
+	next := c.load(element)
 	if ports.high < ports.low || ports.high == 0 {
 		return r, false
 	}

@@ -79,7 +79,8 @@ func (q portQueue) removeNext(p *pool) {
 		if err != nil || !p.mayBeInUse(string(next)) {
 			return
 		}
-		if next, err = p.pop(q); err != nil {
+		next, err = p.pop(q)
+		if err != nil {
 			return
 		}
 		if !p.remove(string(next)) { // A program took the peeked port first.
@@ -94,7 +95,8 @@ func (q portQueue) rotate(p *pool, ports int, passed func(port string)) {
 	// The set "first" remembers the first ports that were pushed back, and "again" counts how many
 	// of them were popped again in a row. One such port does not prove that the whole queue has
 	// been read, because the queue may hold that port twice.
-	first, again := make(map[string]bool), 0
+	first := make(map[string]bool)
+	again := 0
 	for range ports {
 		next, err := p.pop(q)
 		if err != nil && !errors.Is(err, mapwatch.ErrNotFound) {
@@ -102,11 +104,13 @@ func (q portQueue) rotate(p *pool, ports int, passed func(port string)) {
 			return
 		}
 		port := string(next)
-		if again++; !first[port] {
+		again++
+		if !first[port] {
 			again = 0
 		}
 		if err == nil && !p.pass(port, passed) {
-			if p.push(port); len(first) < batchSize {
+			p.push(port)
+			if len(first) < batchSize {
 				first[port] = true
 			}
 		}
@@ -135,7 +139,8 @@ func (s portStack) dig(p *pool, more func(held int) bool, stays func(port string
 	var held []string
 	for most := 2 * s.Shape().MaxEntries; most > 0 && more(len(held)); most-- { // Programs keep pushing, so bound the loop.
 		next, err := p.pop(s)
-		if empty = errors.Is(err, mapwatch.ErrNotFound); err != nil {
+		empty = errors.Is(err, mapwatch.ErrNotFound)
+		if err != nil {
 			if !empty {
 				defer func() { p.err = err }() // Deferred, because push overwrites p.err.
 			}
@@ -214,7 +219,8 @@ func (l *partList) Pop() ([]byte, error) {
 
 func (l *partList) Push(port []byte) error {
 	element := l.popped[string(port)]
-	if delete(l.popped, string(port)); element == nil {
+	delete(l.popped, string(port))
+	if element == nil {
 		element = make([]byte, l.FreeList.Shape().ValueBytes)
 		copy(element[l.from:], port)
 	}
@@ -242,7 +248,8 @@ func (s *portSet) Shape() mapwatch.Shape {
 func (s *portSet) Push(port []byte) error {
 	op := mapwatch.Op{Key: bytes.Clone(port), Delete: s.Shape().IsArray()}
 	if !op.Delete {
-		if op.Value = s.values[string(port)]; op.Value == nil {
+		op.Value = s.values[string(port)]
+		if op.Value == nil {
 			op.Value = s.usual
 		}
 		delete(s.values, string(port))
@@ -264,7 +271,8 @@ func (s *portSet) removeNext(p *pool) {
 // rotate looks up each port that may have to be removed or returned, and corrects the set. It lists
 // the other free ports only if the caller requests at least as many ports as the map can hold.
 func (s *portSet) rotate(p *pool, ports int, passed func(port string)) {
-	if p.err = s.flush(); ports >= s.Shape().MaxEntries && p.err == nil {
+	p.err = s.flush()
+	if ports >= s.Shape().MaxEntries && p.err == nil {
 		p.err = s.each(func(port string) {
 			p.validation.known[port] = true
 			passed(port)
@@ -292,7 +300,8 @@ func (s *portSet) take(p *pool, ports []string, took func(port string)) {
 		key := []byte(port)
 		switch value, err := s.Lookup(key); {
 		case !shape.IsArray() && err == nil:
-			s.values[port], s.usual = value, value
+			s.values[port] = value
+			s.usual = value
 			ops = append(ops, mapwatch.Op{Key: key, Delete: true})
 		case shape.IsArray() && errors.Is(err, mapwatch.ErrNotFound) && int64(binary.NativeEndian.Uint32(key)) < int64(shape.MaxEntries):
 			ops = append(ops, mapwatch.Op{Key: key, Value: used})
@@ -310,7 +319,8 @@ func (s *portSet) take(p *pool, ports []string, took func(port string)) {
 
 // each calls fn with each free port.
 func (s *portSet) each(fn func(port string)) error {
-	shape, present := s.Map.Shape(), make(map[string]bool)
+	shape := s.Map.Shape()
+	present := make(map[string]bool)
 	err := scan.Elements(context.Background(), s.Map, func(key, value []byte) {
 		if len(present) == 0 {
 			s.usual = bytes.Clone(value)

@@ -130,7 +130,8 @@ func (p *pool) resolve() {
 func (p *pool) resolveByScan(ports map[string]pendingPort) {
 	err := p.eachPort(func(port, key string) {
 		if w, unclear := ports[port]; unclear && (!w.inUse() || w.key != key) {
-			if p.shared[port] = true; w.inUse() {
+			p.shared[port] = true
+			if w.inUse() {
 				p.resolveAbsent(port, w)
 			}
 			delete(ports, port)
@@ -144,7 +145,8 @@ func (p *pool) resolveByScan(ports map[string]pendingPort) {
 			// The port is missing from the list. A program may have just allocated it, or be about
 			// to release it, so wait until the whole list has been seen again. The same applies if
 			// the scan failed.
-			w.missing, w.from = err == nil, p.rotated
+			w.missing = err == nil
+			w.from = p.rotated
 			p.pending[port] = w
 		case w.inUse() && w.aside:
 			p.resolveRemoved(port)
@@ -166,7 +168,8 @@ func (p *pool) resolveByScan(ports map[string]pendingPort) {
 func (p *pool) resolveRemoved(port string) {
 	w := p.pending[port]
 	delete(p.pending, port)
-	if p.unverified[port] = w.key; w.why == portInserted {
+	p.unverified[port] = w.key
+	if w.why == portInserted {
 		p.validation.hits++
 	}
 }

@@ -49,11 +49,13 @@ type pool struct {
 
 // addPool opens p, which wraps a.Map, and makes it the outermost pool.
 func (a *Allocators) addPool(p *pool, c Config) error {
-	p.held, p.idle.throttle = make(map[string]string), sweepThrottle()
+	p.held = make(map[string]string)
+	p.idle.throttle = sweepThrottle()
 	if c.Timers {
 		p.timed = make(map[string]string)
 	}
-	if p.err = p.open(); p.err != nil && !errors.Is(p.err, mapwatch.ErrNotFound) { // A missing list may appear later.
+	p.err = p.open()
+	if p.err != nil && !errors.Is(p.err, mapwatch.ErrNotFound) { // A missing list may appear later.
 		return p.err
 	}
 	p.validation.inherits = c.Takeover
@@ -70,9 +72,13 @@ func (p *pool) open() error {
 		list.Close()
 		return fmt.Errorf("%w: a port in %s has %d bytes, and the parts that make up a port have %d: add the padding, such as +0x0000, say where the port is, such as at value[0:2], or leave parts out", option.ErrConfig, p.spec.Target, want, has)
 	}
-	p.list, p.started, p.validation = list, false, poolValidation{known: make(map[string]bool)}
+	p.list = list
+	p.started = false
+	p.validation = poolValidation{known: make(map[string]bool)}
 	p.pending = make(map[string]pendingPort)
-	p.unverified, p.shared, p.sharers = make(map[string]string), make(map[string]bool), make(map[string]string)
+	p.unverified = make(map[string]string)
+	p.shared = make(map[string]bool)
+	p.sharers = make(map[string]string)
 	clear(p.held) // held and timed went stale without a list. holdAll and start refill them.
 	clear(p.timed)
 	return nil
@@ -90,7 +96,8 @@ func (p *pool) Close() error {
 		// A port can need three rounds: it is removed from the list, its element turns out to be
 		// deleted, and a further round confirms that the list lacks the port before it is pushed back.
 		for range 3 {
-			if p.verify(); len(p.pending) > 0 {
+			p.verify()
+			if len(p.pending) > 0 {
 				p.rotateAll(ignorePort)
 			}
 		}
@@ -115,7 +122,8 @@ func (p *pool) Apply(ops []mapwatch.Op) {
 	}
 	for batch := range slices.Chunk(ops, batchSize) {
 		for i := range batch {
-			if before[i] = p.held[string(batch[i].Key)]; before[i] == "" && (why == portInserted || batch[i].Delete) {
+			before[i] = p.held[string(batch[i].Key)]
+			if before[i] == "" && (why == portInserted || batch[i].Delete) {
 				before[i] = p.lookupPort(string(batch[i].Key))
 			}
 		}
@@ -124,7 +132,8 @@ func (p *pool) Apply(ops []mapwatch.Op) {
 			if op.Err != nil {
 				continue
 			}
-			was, is := before[i], ""
+			was := before[i]
+			is := ""
 			// If a program deleted the element first, that program releases the port, and the agent
 			// must not.
 			if _, held := p.held[string(op.Key)]; op.Missing && !held {
@@ -152,12 +161,14 @@ func (p *pool) Apply(ops []mapwatch.Op) {
 // allocate notes that an element uses a port, which therefore must leave the list.
 func (p *pool) allocate(port, key string, why portEvent) {
 	if w, ok := p.pending[port]; ok && w.inUse() && w.key != key {
-		p.shared[port], p.sharers[w.key] = true, port
+		p.shared[port] = true
+		p.sharers[w.key] = port
 	}
 	// If the agent has removed this port for another element that still uses it, the list may have
 	// had the port twice.
 	if other, removed := p.unverified[port]; removed && other != key && p.lookupPort(other) == port {
-		p.shared[port], p.sharers[other] = true, port
+		p.shared[port] = true
+		p.sharers[other] = port
 	}
 	p.share(port, key)
 	if why == portFound || p.validation.inherits {
@@ -202,7 +213,9 @@ func (p *pool) deleted(key string) {
 	} else if w, pending := p.pending[shared]; isShared && pending {
 		// The program may have just released the port into a part of the list that was already
 		// searched, so search all of it again.
-		w.from, w.twice, w.missing = p.rotated, true, false
+		w.from = p.rotated
+		w.twice = true
+		w.missing = false
 		p.pending[shared] = w
 	} else if isShared {
 		p.markPending(shared, key, portReturned)
@@ -229,13 +242,15 @@ func (p *pool) push(port string) {
 	if !p.validation.known[port] {
 		return
 	}
-	if p.err = p.list.Push([]byte(port)); errors.Is(p.err, mapwatch.ErrFull) { // A full list has every port already.
+	p.err = p.list.Push([]byte(port))
+	if errors.Is(p.err, mapwatch.ErrFull) { // A full list has every port already.
 		p.err = nil
 	}
 }
 
 func (p *pool) pop(from mapwatch.FreeList) (port []byte, err error) {
-	if port, err = from.Pop(); err == nil {
+	port, err = from.Pop()
+	if err == nil {
 		p.validation.known[string(port)] = true
 	}
 	return port, err
@@ -268,7 +283,8 @@ func (p *pool) start() {
 			p.timed[key] = port
 		}
 	})
-	if p.started = p.err == nil; !p.started {
+	p.started = p.err == nil
+	if !p.started {
 		return
 	}
 	p.rotateAll(ignorePort)
@@ -287,14 +303,17 @@ func (p *pool) maintain(budget time.Duration) {
 		p.list = nil
 	}
 	if p.list == nil {
-		if p.err = p.open(); p.err != nil {
+		p.err = p.open()
+		if p.err != nil {
 			return
 		}
 	}
 	p.start()
 	p.verify()
 	p.list.removeNext(p)
-	p.rotation.budget, p.rotation.until = budget, math.MaxInt // The first step may rotate a small list several times.
+	// The first step may rotate a small list several times.
+	p.rotation.budget = budget
+	p.rotation.until = math.MaxInt
 	until := p.rotated + p.list.Shape().MaxEntries
 	p.step()
 	p.rotation.until = until
@@ -340,7 +359,8 @@ func (p *pool) holdAll(v view) {
 	if p.list == nil || p.validation.failed || !v.Live || v.Held == len(p.held) {
 		return
 	}
-	filled, waiting := v.Filled(), make(map[string]bool)
+	filled := v.Filled()
+	waiting := make(map[string]bool)
 	for slot := range v.Store.Slots() {
 		held, queued := v.Waiting(slot) // An entry is queued while a takeover is in progress.
 		if !held && !queued {
@@ -348,7 +368,8 @@ func (p *pool) holdAll(v view) {
 		}
 		e, _ := v.Store.At(slot)
 		key := v.HostKey(e.Key)
-		if waiting[string(key)] = !e.Deleted; !queued {
+		waiting[string(key)] = !e.Deleted
+		if !queued {
 			p.hold(string(key), p.port.in(key, v.HostValue(e.Value)), filled)
 		}
 	}
@@ -367,7 +388,8 @@ func (p *pool) hold(key, port string, isNew bool) {
 		return
 	}
 	p.unhold(key)
-	switch p.held[key] = port; {
+	p.held[key] = port
+	switch {
 	case port == "":
 	case isNew:
 		p.allocate(port, key, portInserted)
@@ -381,7 +403,8 @@ func (p *pool) hold(key, port string, isNew bool) {
 // agent process wrote it. Whoever deletes it releases the port.
 func (p *pool) endHold(key string) {
 	port := p.held[key]
-	if delete(p.held, key); port != "" && p.lookupPort(key) != port {
+	delete(p.held, key)
+	if port != "" && p.lookupPort(key) != port {
 		p.release(port, key)
 	}
 }
@@ -390,7 +413,8 @@ func (p *pool) endHold(key string) {
 // to the kernel map.
 func (p *pool) unhold(key string) {
 	port := p.held[key]
-	if delete(p.held, key); port != "" {
+	delete(p.held, key)
+	if port != "" {
 		p.release(port, key)
 	}
 }

@@ -54,14 +54,17 @@ func (r portRange) place(counter uint64, used []uint64) freeRun {
 		ahead = min(ahead, r.distance(counter, port))
 		after := r.next(port + 1)
 		if free := r.distance(after, used[(i+1)%len(used)]); len(used) == 1 {
-			longest, from = size-1, after
+			longest = size - 1
+			from = after
 		} else if free > longest {
-			longest, from = free, after
+			longest = free
+			from = after
 		}
 	}
 	few := (longest + 3) / 4
 	if ahead < few {
-		counter, ahead = from+longest/2, longest-longest/2
+		counter = from + longest/2
+		ahead = longest - longest/2
 		if counter > r.high {
 			counter = counter - r.high - 1 + r.low
 		}

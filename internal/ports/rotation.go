@@ -41,16 +41,20 @@ func (p *pool) rotating() bool {
 func (p *pool) step() {
 	r := &p.rotation
 	for passed := 0; p.rotating(); {
-		ports, began := min(rotateStep, p.list.Shape().MaxEntries), time.Now()
-		if passed += ports; passed > rotateStep {
+		ports := min(rotateStep, p.list.Shape().MaxEntries)
+		began := time.Now()
+		passed += ports
+		if passed > rotateStep {
 			return
 		}
 		p.list.rotate(p, ports, p.notePassed)
 		took := time.Since(began)
-		if r.budget -= took; r.sweep.idle {
+		r.budget -= took
+		if r.sweep.idle {
 			p.idle.throttle.Charge(began, took)
 		}
-		if r.sweep.left -= ports; r.sweep.left <= 0 {
+		r.sweep.left -= ports
+		if r.sweep.left <= 0 {
 			r.sweep = sweep{}
 		}
 		if p.err != nil {
@@ -141,7 +145,8 @@ func sweepThrottle() throttle.Throttle {
 func (p *pool) sweepWhenIdle(r Replica) {
 	s := &p.idle
 	more := len(p.pending) > s.pending
-	if s.pending = len(p.pending); !more || s.pending < batchSize {
+	s.pending = len(p.pending)
+	if !more || s.pending < batchSize {
 		return
 	}
 	wait := max(idleAfter, s.throttle.Delay(time.Now()))

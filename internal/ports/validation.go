@@ -87,7 +87,8 @@ func (p *pool) validate(v view) {
 		return
 	}
 	if s.from == 0 {
-		s.from, s.changes = p.kernel.Now()+v.WallOffset, v.LocalChanges+minSamples
+		s.from = p.kernel.Now() + v.WallOffset
+		s.changes = v.LocalChanges + minSamples
 	}
 	if v.LocalChanges < s.changes {
 		return
@@ -109,7 +110,10 @@ func (p *pool) validate(v view) {
 		return
 	}
 	size := p.list.Shape().MaxEntries
-	s.done, s.samples, s.listed, s.until = true, samples, make(map[string]bool), p.rotated+size
+	s.done = true
+	s.samples = samples
+	s.listed = make(map[string]bool)
+	s.until = p.rotated + size
 	if _, isQueue := p.list.(portQueue); !isQueue || size <= rotateStep { // Only a large queue is rotated in steps.
 		p.rotateAll(p.notePassed)
 		s.until = p.rotated
@@ -124,8 +128,10 @@ func (p *pool) finishValidation() {
 	if s.samples == nil || p.rotated < s.until && p.err == nil {
 		return
 	}
-	samples, listed := s.samples, s.listed
-	s.samples, s.listed = nil, nil
+	samples := s.samples
+	listed := s.listed
+	s.samples = nil
+	s.listed = nil
 	free := 0
 	for port := range listed {
 		if p.lookupPort(samples[port]) == port { // Otherwise the connection has ended.
@@ -187,6 +193,7 @@ func (c *counterMap) validate(v view) {
 		s.started = false
 		return
 	}
-	s.done, s.failed = true, true
+	s.done = true
+	s.failed = true
 	c.err = fmt.Errorf("%s has just given out %d ports, and elements have them in another byte order: write ntohs(key.port) instead of key.port, or the other way round", c.spec.Target, allocated)
 }

@@ -54,7 +54,9 @@ func (r Reader) Read(ctx context.Context, m Map, consume func(Chunk) error) erro
 	shape := m.Shape()
 	c := Chunk{ReadAt: r.now(), keyBytes: shape.KeyBytes, valueBytes: shape.ElementBytes()}
 	err := m.Scan(ctx, func(keys, values []byte, n int) error {
-		c.Keys, c.Values, c.Len = keys, values, n
+		c.Keys = keys
+		c.Values = values
+		c.Len = n
 		if err := consume(c); err != nil {
 			return err
 		}

@@ -39,7 +39,8 @@ func Carry(p *Part, dst, key []byte, d Dumped) ([]byte, bool) {
 
 	at := len(dst)
 	dst = append(append(dst, d.Now...), make([]byte, p.sharedBytes-p.hostBytes)...)
-	shared, slots := dst[at:], d.Shared[len(d.Host):]
+	shared := dst[at:]
+	slots := d.Shared[len(d.Host):]
 	explained := bytes.Clone(d.Host) // Each field that is found gets its shared bytes here.
 	for _, f := range fields {
 		if f.slot != f.at {

@@ -42,7 +42,8 @@ func (x *index) add(hash uint64, r Row, gone bool) {
 	}
 	c := x.at(hash)
 	binary.NativeEndian.PutUint64(c, r.Number)
-	if c[9] = byte(copy(c[cellHead:], r.Name)); gone {
+	c[9] = byte(copy(c[cellHead:], r.Name))
+	if gone {
 		c[8] = 1
 	}
 }
@@ -73,7 +74,8 @@ func (d draft) table() Table {
 func (t Table) draft() draft {
 	d := draft{make(map[uint64]string), make(map[string]uint64), make(map[uint64]bool), t.aliases}
 	for c := range t.byNumber.all {
-		if d.names[c.number()] = string(c.name()); c.gone() {
+		d.names[c.number()] = string(c.name())
+		if c.gone() {
 			d.gone[c.number()] = true
 		}
 	}
@@ -119,7 +121,8 @@ func Prefetch(s *Schema, h *Host, n int, value func(i int) []byte) {
 		if f.kind != Number || h.table(f).byName.cells == nil {
 			continue
 		}
-		t, cells := h.table(f), make([]cell, 0, PrefetchValues)
+		t := h.table(f)
+		cells := make([]cell, 0, PrefetchValues)
 		for j := range min(n, PrefetchValues) {
 			switch b := value(j); len(b) {
 			case s.Value.hostBytes:

@@ -111,7 +111,8 @@ func Monotonic(h *Host, unit string) func(ns int64) uint64 {
 		return nil
 	}
 	return func(ns int64) uint64 {
-		if ns = max(ns, 0); u.ns != 0 {
+		ns = max(ns, 0)
+		if u.ns != 0 {
 			return uint64(ns) / u.ns
 		}
 		return (h.Jiffies + uint64(float64(ns)*float64(h.Hz)/float64(time.Second))) / u.jiffies

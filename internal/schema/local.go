@@ -59,7 +59,8 @@ func AppendKept(p *Part, dst, value []byte) []byte {
 func IsPristine(p *Part, element, entry []byte) bool {
 	for i := range p.fields {
 		f := &p.fields[i]
-		is, was := element[f.at:][:f.bytes], entry[f.at:][:f.bytes]
+		is := element[f.at:][:f.bytes]
+		was := entry[f.at:][:f.bytes]
 		switch {
 		case f.kind == Count && !isAll(is, 0) && !bytes.Equal(is, was):
 			return false

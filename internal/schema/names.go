@@ -101,7 +101,8 @@ func (p *Part) writeName(f *field, shared, b []byte, h *Host) (known bool) {
 // shared, such as the index of an interface. host starts as a copy of shared. In a key, the number
 // must translate back to the same name, or two entries would map to one element.
 func (p *Part) writeNumber(f *field, host, shared []byte, h *Host) (err error) {
-	name, number := f.nameIn(shared), uint64(0)
+	name := f.nameIn(shared)
+	number := uint64(0)
 	switch {
 	case isZero(name) && f.copies():
 		if p.name == "key" && h.table(f).nameOf(f.load(shared)) != nil {
@@ -115,11 +116,13 @@ func (p *Part) writeNumber(f *field, host, shared []byte, h *Host) (err error) {
 	case f.kind == Interface:
 		number, err = h.Interfaces.index(interfaceName(name), f.most(), p.name == "key")
 	default:
-		table, gone := h.table(f), false
+		table := h.table(f)
+		gone := false
 		number, gone = table.numberOf(name)
 		// A key may use the number of a removed row, because that number still identifies the element.
 		if number == 0 || number > f.most() || p.name == "key" && !bytes.Equal(table.nameOf(number), name) {
-			number, err = 0, f.missing(shared)
+			number = 0
+			err = f.missing(shared)
 		} else if p.name != "key" && gone {
 			err = f.missing(shared)
 		}
@@ -167,8 +170,10 @@ func MarkRemoved(s *Schema, key, value []byte, h *Host) (marked, row []byte) {
 			if marked == nil {
 				marked = bytes.Clone(value)
 			}
-			if marked[f.at] = 0; removed {
-				marked[f.at], row = removedMark, lost
+			marked[f.at] = 0
+			if removed {
+				marked[f.at] = removedMark
+				row = lost
 			}
 		}
 	}
@@ -180,7 +185,8 @@ func MarkRemoved(s *Schema, key, value []byte, h *Host) (marked, row []byte) {
 func IsAllMarked(s *Schema, value []byte) (marked bool) {
 	for i := range s.Value.fields {
 		if f := &s.Value.fields[i]; f.namesRow(value) {
-			if marked = value[f.at] == removedMark; !marked {
+			marked = value[f.at] == removedMark
+			if !marked {
 				break
 			}
 		}
@@ -263,9 +269,13 @@ func Moved(s *Schema, key, value []byte, was, is *Host) (moved, reused, row bool
 			if f := &p.fields[i]; f.named() && f.selects(key, b) {
 				number := f.load(b)
 				if before, now := f.nameOf(number, was), f.nameOf(number, is); before != "" && before != now {
-					moved, reused, row = true, reused || now != "", row || f.kind == Number
+					moved = true
+					reused = reused || now != ""
+					row = row || f.kind == Number
 				} else if before != now && f.kind == HardwareAddress && p == &s.Key {
-					moved, reused, row = true, true, true
+					moved = true
+					reused = true
+					row = true
 				}
 				moved = moved || f.kind == Interface && was.Interfaces.losesSecondName(number, is.Interfaces)
 			}
@@ -306,7 +316,8 @@ func WithoutRows(s *Schema, value []byte) (forms [][]byte) {
 	none := bytes.Clone(value)
 	for i := range s.Value.fields {
 		if f := &s.Value.fields[i]; f.kind == Number && !isZero(f.nameIn(value)) {
-			one, name := bytes.Clone(value), bytes.Repeat([]byte{noRow}, f.nameBytes)
+			one := bytes.Clone(value)
+			name := bytes.Repeat([]byte{noRow}, f.nameBytes)
 			copy(f.nameIn(one), name)
 			copy(f.nameIn(none), name)
 			forms = append(forms, one)

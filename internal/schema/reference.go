@@ -47,7 +47,8 @@ func fixedBytes(text string) (b []byte, is bool, err error) {
 	if !is {
 		return nil, false, nil
 	}
-	if b, err = hex.DecodeString(digits); err != nil || len(b) == 0 {
+	b, err = hex.DecodeString(digits)
+	if err != nil || len(b) == 0 {
 		return nil, true, fmt.Errorf("%q: want two digits for each byte, such as 0x0011", text)
 	}
 	return b, true, nil

@@ -100,7 +100,8 @@ func Select(s *Schema, only Only) (Selection, error) {
 	var fail When
 	for _, w := range selection {
 		if len(w.key)+len(w.value) == 1 {
-			fail.key, fail.value = appendOpposite(fail.key, w.key), appendOpposite(fail.value, w.value)
+			fail.key = appendOpposite(fail.key, w.key)
+			fail.value = appendOpposite(fail.value, w.value)
 		}
 	}
 	if excludes(fail.key, fail.key) || excludes(fail.value, fail.value) {
@@ -120,7 +121,8 @@ func appendOpposite(to, conditions []condition) []condition {
 // require adds one condition of a Selection.
 func (w *When) require(s *Schema, name, value string) error {
 	p, _ := s.split(strings.TrimSuffix(name, "!")) // ParseOnly has ensured that p is not nil.
-	compile, all := s.condition, &w.value
+	compile := s.condition
+	all := &w.value
 	if _, err := netip.ParseAddr(value); err == nil || strings.Contains(value, "/") {
 		compile = s.prefixCondition
 	}
@@ -134,11 +136,13 @@ func (w *When) require(s *Schema, name, value string) error {
 	// A byte range has no type, so hex digits are read as bytes in memory order, as in a Reference
 	// and in bpftool.
 	if digits, is := strings.CutPrefix(strings.ToLower(value), "0x"); is && strings.Contains(name, ":") {
-		if c.want, err = hex.DecodeString(digits); err != nil || len(c.want) != len(c.mask) {
+		c.want, err = hex.DecodeString(digits)
+		if err != nil || len(c.want) != len(c.mask) {
 			return fmt.Errorf("want %d hex digits for these bytes in the order of memory, or a decimal number", 2*len(c.mask))
 		}
 	}
-	if *all = append(*all, c); excludes(*all, *all) {
+	*all = append(*all, c)
+	if excludes(*all, *all) {
 		return errors.New(`no element meets this condition and those before it: join alternatives by "or"`)
 	}
 	return p.apartFrom(*all)

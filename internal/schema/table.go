@@ -64,16 +64,21 @@ func (t draft) learn(rows []Row) (next draft, outdated []uint64) {
 	slices.SortFunc(rows, func(a, b Row) int { return cmp.Or(cmp.Compare(a.Number, b.Number), strings.Compare(a.Name, b.Name)) })
 	next = draft{names: make(map[uint64]string, len(rows)), numbers: make(map[string]uint64, len(rows)), gone: make(map[uint64]bool)}
 	maps.Copy(next.names, t.names)
-	exists, numbers, names := make(map[Row]bool, len(rows)), make(map[uint64]bool, len(rows)), make(map[string]bool, len(rows))
+	exists := make(map[Row]bool, len(rows))
+	numbers := make(map[uint64]bool, len(rows))
+	names := make(map[string]bool, len(rows))
 	for _, r := range rows {
-		exists[r], numbers[r.Number], names[r.Name] = true, true, true
+		exists[r] = true
+		numbers[r.Number] = true
+		names[r.Name] = true
 		if _, known := next.names[r.Number]; !known {
 			next.names[r.Number] = r.Name
 		}
 	}
 	for number, name := range next.names {
 		if !exists[Row{number, name}] {
-			if next.gone[number] = true; numbers[number] || names[name] {
+			next.gone[number] = true
+			if numbers[number] || names[name] {
 				outdated = append(outdated, number)
 			}
 		}
@@ -83,7 +88,8 @@ func (t draft) learn(rows []Row) (next draft, outdated []uint64) {
 	}
 	choose := func(r Row) {
 		if _, chosen := next.numbers[r.Name]; !chosen {
-			next.numbers[r.Name], next.aliases = r.Number, next.aliases || next.names[r.Number] != r.Name
+			next.numbers[r.Name] = r.Number
+			next.aliases = next.aliases || next.names[r.Number] != r.Name
 		}
 	}
 	for name, number := range t.numbers {
@@ -179,13 +185,15 @@ const maxContentBytes = 255
 func (s *Source) compile(f Field, key, value Type) (err error) {
 	at := cmp.Or(f.At, "key")
 	s.keyBytes, s.valueBytes = key.Bytes, value.Bytes
-	if s.number, err = CompileReference(at, key, value); err != nil {
+	s.number, err = CompileReference(at, key, value)
+	if err != nil {
 		return fmt.Errorf("at %w", err)
 	}
 	if size := s.number.Bytes(); !slices.Contains([]int{1, 2, 4, 8}, size) {
 		return fmt.Errorf("%s has %d bytes, and a number has 1, 2, 4 or 8: say where the rows have their number, such as at value[0:4]", at, size)
 	}
-	if s.name, err = CompileReference(f.By, key, value); err != nil {
+	s.name, err = CompileReference(f.By, key, value)
+	if err != nil {
 		return fmt.Errorf("by %w", err)
 	}
 	if s.name.Bytes() > maxContentBytes {
@@ -212,7 +220,8 @@ func (s *Source) Read(dst, key, value []byte) (_ []byte, number uint64) {
 	at := len(dst)
 	dst = s.number.Append(dst, key, value)
 	number = NumberOf(len(dst) - at).Load(dst[at:])
-	if dst = s.name.Append(dst[:at], key, value); number == 0 || isZero(dst[at:]) || isNoRow(dst[at:]) {
+	dst = s.name.Append(dst[:at], key, value)
+	if number == 0 || isZero(dst[at:]) || isNoRow(dst[at:]) {
 		return dst[:at], 0
 	}
 	return dst, number

@@ -14,7 +14,8 @@ type When struct{ key, value []condition }
 func conditions(text string) (all [][2]string, err error) {
 	for condition := range strings.SplitSeq(strings.ReplaceAll(text, " and ", ","), ",") {
 		name, value, is := strings.Cut(condition, "=")
-		name, value = strings.Replace(strings.TrimSpace(name), " !", "!", 1), strings.TrimSpace(strings.TrimPrefix(value, "="))
+		name = strings.Replace(strings.TrimSpace(name), " !", "!", 1)
+		value = strings.TrimSpace(strings.TrimPrefix(value, "="))
 		of := strings.TrimSuffix(name, "!")
 		if part := of[:strings.IndexAny(of+".", ".[")]; !is || value == "" || part != "key" && part != "value" {
 			return nil, fmt.Errorf("when %s: want a member or bytes of key or value, and what they are, such as key.l4proto=6, joined by and", strings.TrimSpace(condition))

@@ -118,7 +118,8 @@ func (p process) fileDenial(path string, access Access) error {
 	if failed := (*fs.PathError)(nil); errors.As(err, &failed) {
 		resolved = failed.Path // Use the path as far as its links could be resolved.
 	}
-	if resolved, err = filepath.Abs(resolved); err != nil || !p.modesAllow(resolved, access) {
+	resolved, err = filepath.Abs(resolved)
+	if err != nil || !p.modesAllow(resolved, access) {
 		return nil
 	}
 	return p.denial()
@@ -131,7 +132,8 @@ func (p process) modesAllow(path string, access Access) bool {
 	if err == nil && !p.modeAllows(info, access) {
 		return false
 	}
-	parent, needs := filepath.Dir(path), Search
+	parent := filepath.Dir(path)
+	needs := Search
 	if errors.Is(err, fs.ErrNotExist) {
 		needs |= Write
 	}
@@ -140,7 +142,8 @@ func (p process) modesAllow(path string, access Access) bool {
 
 // modeAllows follows generic_permission in the kernel's fs/namei.c.
 func (p process) modeAllows(info fs.FileInfo, access Access) bool {
-	stat, granted := info.Sys().(*syscall.Stat_t), Access(info.Mode().Perm())
+	stat := info.Sys().(*syscall.Stat_t)
+	granted := Access(info.Mode().Perm())
 	switch {
 	case int(stat.Uid) == p.user:
 		granted >>= 6

@@ -45,13 +45,17 @@ func (w *Writer) Write(message []byte) (int, error) {
 		w.popLocked()
 		w.dropped++
 	}
-	w.queue, w.size = append(w.queue, bytes.Clone(message)), w.size+len(message)
+	w.queue = append(w.queue, bytes.Clone(message))
+	w.size += len(message)
 	if w.drained == nil {
 		now := time.Now()
-		w.drained, w.busy, w.progress = make(chan struct{}), now, now
+		w.drained = make(chan struct{})
+		w.busy = now
+		w.progress = now
 		go w.drain()
 	}
-	drained, deadline := w.drained, w.busy.Add(writeWait)
+	drained := w.drained
+	deadline := w.busy.Add(writeWait)
 	w.mu.Unlock()
 
 	await(drained, deadline)
@@ -64,7 +68,8 @@ func (w *Writer) Write(message []byte) (int, error) {
 // already stalled counts toward that limit. Call Flush before the process exits.
 func (w *Writer) Flush() {
 	w.mu.Lock()
-	drained, deadline := w.drained, w.progress.Add(flushWait)
+	drained := w.drained
+	deadline := w.progress.Add(flushWait)
 	w.mu.Unlock()
 	if drained != nil {
 		await(drained, deadline)
@@ -81,7 +86,8 @@ func await(done <-chan struct{}, deadline time.Time) {
 func (w *Writer) popLocked() []byte {
 	message := w.queue[0]
 	w.queue[0] = nil
-	w.queue, w.size = w.queue[1:], w.size-len(message)
+	w.queue = w.queue[1:]
+	w.size -= len(message)
 	return message
 }
 

@@ -94,7 +94,8 @@ func (m unshared) question(first, format string, args ...any) finding.Finding {
 	case m.share != "" && m.needed && m.before != "":
 		first = m.before
 	case m.share != "" && m.needed:
-		f.Answers, first = []string{m.share, f.Setting}, "add '"+m.share+"' to the maps"
+		f.Answers = []string{m.share, f.Setting}
+		first = "add '" + m.share + "' to the maps"
 	case m.numbers != "":
 		first = fmt.Sprintf("%s selects its rows: make them equal on both hosts, or add the field 'number in %s by BYTES' there", m.numbers, m.target())
 		if m.before != "" {
@@ -104,7 +105,8 @@ func (m unshared) question(first, format string, args ...any) finding.Finding {
 		f.Answers = []string{f.Setting}
 	}
 	remedy := strings.TrimPrefix(first+"; if each host needs only its own elements, add", "; ")
-	f.Cause, f.Remedy = evidence+": "+remedy, remedy+" '"+f.Setting+"'"
+	f.Cause = evidence + ": " + remedy
+	f.Remedy = remedy + " '" + f.Setting + "'"
 	return f
 }
 
@@ -122,9 +124,11 @@ const (
 // also stop timers and mix the values of CPUs. The option deletes keeps a cleanup on this host from
 // deleting the active host's elements.
 func (s Setup) inspect(ctx context.Context, m unshared, inner []uint32, sessions bool) (shape mapwatch.Shape, share string) {
-	here, target := m.here(), m.target()
+	here := m.here()
+	target := m.target()
 	if len(inner) > 0 {
-		here, target = mapwatch.Target{ID: inner[0]}.String(), target+"/*"
+		here = mapwatch.Target{ID: inner[0]}.String()
+		target += "/*"
 	}
 	table, err := s.Kernel.Open(here)
 	if err != nil {
@@ -193,7 +197,8 @@ func (r *Result) account(ctx context.Context, in reach, replicated, allocators [
 		sessions := s.hasSessions(m, replicated)
 		shape, share := s.inspect(ctx, m, in.inner[m.ID], sessions)
 		m.numbers, m.share, m.carried = s.numbersOf(m), share, s.carriedBytes(m, shape, uses)
-		if m.before = s.pinFirst(m.ID, m.Name, m.target()); len(in.inner[m.ID]) > 0 && share != "" && !s.opensByID() {
+		m.before = s.pinFirst(m.ID, m.Name, m.target())
+		if len(in.inner[m.ID]) > 0 && share != "" && !s.opensByID() {
 			m.before = "add '" + share + "' to the maps, and restart the agents with CAP_SYS_ADMIN, which a map of maps needs"
 		}
 		allocates, free := advisor.SuspectAllocator(m.target(), m.Type, m.uses)
@@ -268,7 +273,8 @@ func (r *Result) askUntranslated(number schema.Field, uses []code.Use) {
 				return isAt(n.Element, f, p)
 			}
 			if isAt(n.Row, at, row) && !slices.ContainsFunc(m.FieldList, settles) {
-				number.Name, number.When = n.Element.String(), nil
+				number.Name = n.Element.String()
+				number.When = nil
 				r.add(suspectBytes(m.Name, fmt.Sprintf("%s has this host's number of a row of %s, and no field", number.Name, number.In), sample.Answers(sample.Advised{Field: number})))
 			}
 		}
@@ -368,7 +374,10 @@ func (s Setup) carriedBytes(m unshared, shape mapwatch.Shape, uses []code.Use) (
 func (r *Result) compare(ctx context.Context, m unshared, member string, sharedThere bool, ask Ask) (f finding.Finding, found bool) {
 	if sharedThere {
 		f = m.question("", "is replicated on %s, and not here", member)
-		f.Setting, f.Cause, f.Answers, f.Remedy = "", "", nil, "give both hosts the same configuration"
+		f.Setting = ""
+		f.Cause = ""
+		f.Answers = nil
+		f.Remedy = "give both hosts the same configuration"
 		return f, true
 	}
 	if m.local && !m.selects {
@@ -393,7 +402,8 @@ func (r *Result) compare(ctx context.Context, m unshared, member string, sharedT
 	why := means.difference(here, there.Digest)
 	m.needed = here.lacksMostOf(there.Digest) || why != "" && !r.ReadCode
 	if inCarried := means.only(m.carried).difference(here, there.Digest); len(m.carried) > 0 && inCarried != "" {
-		m.needed, why = true, inCarried+", and its values may go into packets or keys"
+		m.needed = true
+		why = inCarried + ", and its values may go into packets or keys"
 	}
 	if !m.needed && m.asked != "" {
 		return f, false
@@ -405,8 +415,11 @@ func (r *Result) compare(ctx context.Context, m unshared, member string, sharedT
 	if m.asked != "" {
 		remedy = suggest
 	}
-	if f = m.question(remedy, "is not replicated, and differs from that of %s: %s", member, why); m.selects {
-		f.Severity, f.Setting, f.Answers = finding.Harmful, "", nil
+	f = m.question(remedy, "is not replicated, and differs from that of %s: %s", member, why)
+	if m.selects {
+		f.Severity = finding.Harmful
+		f.Setting = ""
+		f.Answers = nil
 		f.Remedy = "it says which of two replicated tables programs use, so make it equal on all hosts"
 	}
 	return f, why != ""

@@ -128,7 +128,8 @@ func fieldsAt(places string) string {
 		if n, _ := fmt.Sscanf(strings.Replace(text, "[", " [", 1), "%s [%d:%d] %s %s", &part, &from, &to, &kind, &unit); n < 4 || to <= end[part] {
 			continue
 		}
-		from, end[part] = max(from, end[part]), to
+		from = max(from, end[part])
+		end[part] = to
 		switch schema.Kind(kind) {
 		case schema.Time:
 			kind += " " + unit
@@ -226,7 +227,8 @@ func (s Setup) replicated() (ids []uint32, targets map[uint32]string) {
 	targets = make(map[uint32]string)
 	for _, c := range s.Configs {
 		if d, err := s.Kernel.Describe(strings.TrimSuffix(c.Target, "/*")); err == nil {
-			if targets[d.ID] = c.Target; !slices.Contains(ids, d.ID) { // The map is an outer map, or a reload has just added it.
+			targets[d.ID] = c.Target
+			if !slices.Contains(ids, d.ID) { // The map is an outer map, or a reload has just added it.
 				ids = append(ids, d.ID)
 			}
 		}
@@ -266,7 +268,9 @@ func Run(ctx context.Context, s Setup) (*Result, error) {
 	r.Findings = append(r.Findings, allocators...)
 	if errPrograms == nil {
 		unused, ofDaemons := s.unusedMaps(programs, in, targets)
-		r.Findings, r.ofDaemons, r.hidesInner = append(r.Findings, unused...), ofDaemons, in.hidesInner
+		r.Findings = append(r.Findings, unused...)
+		r.ofDaemons = ofDaemons
+		r.hidesInner = in.hidesInner
 	} else if !s.Local.Has("", nil) {
 		r.add(finding.Finding{Kind: finding.Unreadable, Severity: finding.Suspect, Answers: []string{localLine("name:*", false)},
 			Evidence: fmt.Sprintf("it is not known which other maps the programs use: %v", errPrograms),

@@ -127,10 +127,12 @@ func digestOf(ctx context.Context, m scan.Map, id identity) (Digest, error) {
 	reader := scan.Reader{Now: func() int64 { return int64(time.Since(began)) }, Rest: scan.RestAfterEach(throttle.Throttle{Factor: 1})}
 	err := reader.Read(ctx, m, func(c scan.Chunk) error {
 		for i := range c.Len {
-			key, element := c.Key(i), c.Value(i)
+			key := c.Key(i)
+			element := c.Value(i)
 			buffer = id.name(buffer, key)
 			hashes := [forms]uint64{hash(key), hash(buffer)}
-			if d.Elements++; !shape.IsArray() { // The keys of an array are the same on every host.
+			d.Elements++
+			if !shape.IsArray() { // The keys of an array are the same on every host.
 				*d.sum(0, raw, raw) += hashes[raw]
 				*d.sum(0, named, raw) += hashes[named]
 			}
@@ -162,7 +164,8 @@ func digestOf(ctx context.Context, m scan.Map, id identity) (Digest, error) {
 func appendWords(to []uint64, value []byte) []uint64 {
 	for at := 0; at < len(value); at += wordBytes {
 		var word [wordBytes]byte
-		if copy(word[:], value[at:]); !bytes.Equal(word[:], make([]byte, wordBytes)) {
+		copy(word[:], value[at:])
+		if !bytes.Equal(word[:], make([]byte, wordBytes)) {
 			to = append(to, uint64(at/wordBytes)<<32|uint64(binary.LittleEndian.Uint32(word[:])))
 		}
 	}
@@ -207,7 +210,8 @@ func (m meaning) difference(here, there Digest) string {
 		if *here.sum(0, key, raw) != *there.sum(0, key, raw) {
 			continue
 		}
-		if why = m.firstDifference(here, there, key); why == "" {
+		why = m.firstDifference(here, there, key)
+		if why == "" {
 			break
 		}
 	}
@@ -218,9 +222,11 @@ func (m meaning) difference(here, there Digest) string {
 // Elements are matched by the given form of their keys.
 func (m meaning) firstDifference(here, there Digest, key form) string {
 	for column := range here.rows() - 1 {
-		read, isInterface := false, false
+		read := false
+		isInterface := false
 		for word := column; word*wordBytes < m.valueBytes; word += maxColumns {
-			read, isInterface = read || !m.unread[word], isInterface || m.interfaces[word]
+			read = read || !m.unread[word]
+			isInterface = isInterface || m.interfaces[word]
 		}
 		equal := func(value form) bool { return *here.sum(1+column, key, value) == *there.sum(1+column, key, value) }
 		place := fmt.Sprintf("value[%d:%d]", column*wordBytes, min((column+1)*wordBytes, m.valueBytes))

@@ -18,11 +18,14 @@ import (
 // unusedMaps returns a finding for each replicated map that no program uses. Unused maps that may
 // hold a daemon's own state are listed in ofDaemons instead.
 func (s Setup) unusedMaps(programs []mapwatch.Program, in reach, pins map[uint32]string) (list finding.List, ofDaemons []string) {
-	used, names := make(map[uint32]bool), make(map[string]bool) // These sets have the IDs and the names of the maps that programs use.
+	// These sets have the IDs and the names of the maps that programs use.
+	used := make(map[uint32]bool)
+	names := make(map[string]bool)
 	// dirs has the pin directories of the replicated maps that programs use.
 	dirs := make(map[string]bool)
 	for _, m := range in.maps {
-		used[m.ID], names[m.Name] = true, true
+		used[m.ID] = true
+		names[m.Name] = true
 		if pin := pins[m.ID]; path.IsAbs(pin) {
 			dirs[path.Dir(pin)] = true
 		}
@@ -57,7 +60,8 @@ func (s Setup) unusedMaps(programs []mapwatch.Program, in reach, pins map[uint32
 			f.Evidence += fmt.Sprintf(", and program %s uses another kernel map of the same name (id %d)", by.Program, by.ID)
 			f.Remedy = finding.StaleRemedy
 		} else if in.hidesInner {
-			f.Severity, f.Remedy = finding.Suspect, "load yours, or "+s.rerun()
+			f.Severity = finding.Suspect
+			f.Remedy = "load yours, or " + s.rerun()
 			f.Evidence += ", unless it is in an outer map that this process may not read"
 		}
 		list = append(list, f)
@@ -129,9 +133,12 @@ func (s Setup) unnamedAllocators(programs []mapwatch.Program, pins map[uint32]st
 			if target := s.targetOf(m.ID, m.Name); (counter || s.hasNext(target)) && !s.Local.Confirms(m.Name, []string{target}) {
 				f := allocatorFinding(p.Name, target, u)
 				if remedy := s.pinFirst(m.ID, m.Name, target); remedy != "" {
-					f.Setting, f.Answers, f.Remedy = "", nil, remedy
+					f.Setting = ""
+					f.Answers = nil
+					f.Remedy = remedy
 				}
-				list, ids = append(list, f), append(ids, m.ID)
+				list = append(list, f)
+				ids = append(ids, m.ID)
 			}
 		}
 	}
@@ -153,7 +160,8 @@ func (s Setup) isUnconfirmedLocal(member code.Member) bool {
 // allocatorFinding returns the finding about an allocator that the configuration lacks. Its setting
 // is a line of the option free, with a placeholder for the port.
 func allocatorFinding(program, target string, u code.Use) finding.Finding {
-	does, setting := "counts ports up in "+target, "free: "+target+"=PORT"
+	does := "counts ports up in " + target
+	setting := "free: " + target + "=PORT"
 	switch u.Does {
 	case code.Copies:
 		does = "takes from the queue " + target + " what is free"

@@ -48,7 +48,8 @@ func (s Setup) reachOf(programs []mapwatch.Program, from []uint32) reach {
 			case isOuter(m):
 				var inner []string
 				inner, err = s.Kernel.Inner(fmt.Sprintf("id:%d/*", m.ID))
-				r.inner[m.ID], r.hidesInner = idsOf(inner), r.hidesInner || err != nil
+				r.inner[m.ID] = idsOf(inner)
+				r.hidesInner = r.hidesInner || err != nil
 
 			case m.Type == "prog_array" && knowsCalls:
 				callees[m.ID], err = caller.Callees(m.ID)
@@ -56,7 +57,8 @@ func (s Setup) reachOf(programs []mapwatch.Program, from []uint32) reach {
 					calledBy[id] = append(calledBy[id], m.ID)
 				}
 			}
-			if seen[m.ID] = true; err != nil {
+			seen[m.ID] = true
+			if err != nil {
 				r.hidden[m.ID] = err
 			}
 		}
@@ -75,7 +77,8 @@ func (s Setup) reachOf(programs []mapwatch.Program, from []uint32) reach {
 				return false
 			}
 			for _, m := range p.Maps {
-				reached[m.ID], r.maps[m.ID] = true, m
+				reached[m.ID] = true
+				r.maps[m.ID] = m
 			}
 			for _, array := range calledBy[p.ID] {
 				reached[array] = true
@@ -98,7 +101,8 @@ func (r reach) sorted() []mapwatch.ProgramMap {
 func (r reach) withInner(uses []code.Use, of []uint32) []code.Use {
 	for _, u := range uses {
 		for _, id := range r.inner[u.Map] {
-			if u.Map = id; slices.Contains(of, id) {
+			u.Map = id
+			if slices.Contains(of, id) {
 				uses = append(uses, u)
 			}
 		}

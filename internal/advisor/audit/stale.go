@@ -21,9 +21,11 @@ type Replacement struct {
 // HAZARD: without CAP_SYS_ADMIN, a map that programs reach only through an outer map looks unused.
 // It then counts as stale if a program directly uses another map of the same name.
 func Replacements(kernel mapwatch.Kernel, programs []mapwatch.Program, replicated []mapwatch.Shape) map[uint32]Replacement {
-	unused, ours := make(map[uint32]mapwatch.Shape), make(map[uint32]bool)
+	unused := make(map[uint32]mapwatch.Shape)
+	ours := make(map[uint32]bool)
 	for _, s := range replicated {
-		unused[s.ID], ours[s.ID] = s, true
+		unused[s.ID] = s
+		ours[s.ID] = true
 	}
 	for _, p := range programs {
 		for _, m := range p.Maps {

@@ -41,7 +41,8 @@ func (m Map) missingField(f sample.Advised, answers []string) finding.Finding {
 		either = answers
 	}
 	found := suspectBytes(m.Name, f.Name+": "+f.Reason+unaccounted, either)
-	if found.Cause = f.Reason; f.Sure && !m.HasBuiltInProfile() {
+	found.Cause = f.Reason
+	if f.Sure && !m.HasBuiltInProfile() {
 		found.Severity = finding.Harmful
 	}
 	if sample.OnlyNearClock(f) {
@@ -52,7 +53,9 @@ func (m Map) missingField(f sample.Advised, answers []string) finding.Finding {
 			"such as '%[1]s: time s' for seconds. Otherwise add '%[1]s: same'", f.Name)
 	}
 	if answers == nil {
-		found.Setting, found.Answers, found.Cause = "", nil, ""
+		found.Setting = ""
+		found.Answers = nil
+		found.Cause = ""
 		found.Remedy = "its values do not show whether it is a timestamp, so " + found.Remedy
 	}
 	return found
@@ -72,11 +75,13 @@ func (s Setup) examine(ctx context.Context, m Map, probe schema.Field, watch boo
 		if open, err := s.Kernel.Open(target); err == nil {
 			sampler := advisor.NewSampler(open, 0, "", nil, s.view())
 			sampler.ReadLong(ctx, open)
-			if o = sample.Examine(sampler.Samples(), probe); watch && o.Kind == schema.Time && o.Support > sample.Silent {
+			o = sample.Examine(sampler.Samples(), probe)
+			if watch && o.Kind == schema.Time && o.Support > sample.Silent {
 				sampler.Watch(ctx, open)
 				o.Motion = sample.Examine(sampler.Samples(), probe).Motion
 			}
-			if open.Close(); o.Values != "" {
+			open.Close()
+			if o.Values != "" {
 				break
 			}
 		}
@@ -102,7 +107,8 @@ func (s Setup) answerProbe(ctx context.Context, probe, mapName string) (Survey, 
 // hosts leave no question.
 func (s Setup) weigh(ctx context.Context, m Map, f sample.Advised, ask Ask) finding.List {
 	probe := sample.Probe(m.sampler.Samples(), f)
-	o, own := s.examine(ctx, m, probe, false), true
+	o := s.examine(ctx, m, probe, false)
+	own := true
 	var there sample.Opinion
 	switch answer, err := ask(ctx, "", probe.Name+": "+probe.String()+probeMark+m.Name); {
 	case err != nil || len(answer.Suspects) != 1 || json.Unmarshal([]byte(answer.Suspects[0].Evidence), &there) != nil:
@@ -110,7 +116,8 @@ func (s Setup) weigh(ctx context.Context, m Map, f sample.Advised, ask Ask) find
 		// host's times and interface indexes, so their failure to fit this host proves nothing.
 		o.Support = max(o.Support, sample.Silent)
 	case there.Values != "" && (there.Support >= o.Support || o.Support == sample.Silent || o.Unit != probe.Unit && o.Support < sample.Agreed):
-		o, own = there, false
+		o = there
+		own = false
 	}
 	f, open := sample.Weigh(m.sampler.Samples(), f, o)
 	if !open {
@@ -120,7 +127,8 @@ func (s Setup) weigh(ctx context.Context, m Map, f sample.Advised, ask Ask) find
 		o.Motion = s.examine(ctx, m, probe, true).Motion
 	}
 	found := m.missingField(f, sample.SafeAnswers(m.sampler.Samples(), f, o))
-	if found.Values = o.Values; o.Values == "" && found.Severity == finding.Suspect {
+	found.Values = o.Values
+	if o.Values == "" && found.Severity == finding.Suspect {
 		found.Remedy = "rehearse again with traffic that fills the map; or look the bytes up in the program's source, and " + found.Remedy
 	}
 	return finding.List{found}
@@ -136,7 +144,8 @@ func (s Setup) weighAll(ctx context.Context, m Map, member string, theirs []Susp
 		fields, _ := schema.ParseFields(their.Settings[0])
 		reason, isGuess := strings.CutSuffix(their.Evidence, unaccounted)
 		if len(fields) == 1 && isGuess {
-			w, f := m.sampler.Samples(), sample.Advised{Field: fields[0], Reason: "on " + member + ", " + strings.TrimPrefix(reason, fields[0].Name+": ")}
+			w := m.sampler.Samples()
+			f := sample.Advised{Field: fields[0], Reason: "on " + member + ", " + strings.TrimPrefix(reason, fields[0].Name+": ")}
 			if !w.Refutes(f.Field) && !slices.ContainsFunc(all, func(o sample.Advised) bool {
 				return o.Name == f.Name || o.Kind == f.Kind && sample.Overlap(w, o.Field, f.Field)
 			}) {

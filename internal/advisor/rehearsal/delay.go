@@ -19,14 +19,16 @@ func (r *run) queryMaps(ctx context.Context) error {
 	}
 	summaries := r.view.Summaries(ctx, only...)
 	for _, t := range r.tallies {
-		t.summaries, t.MapDelays = summaries[t.Host], make(map[string]float64)
+		t.summaries = summaries[t.Host]
+		t.MapDelays = make(map[string]float64)
 		var ofConnections, ofAny float64
 		for _, m := range t.summaries {
 			if m.NoticeDelay == 0 { // The member runs an earlier release, or has not bound the map.
 				continue
 			}
 			delay := float64(m.NoticeDelay.Milliseconds()) / 1000
-			if t.MapDelays[m.Name] = delay; m.Entries > 0 {
+			t.MapDelays[m.Name] = delay
+			if m.Entries > 0 {
 				ofAny = max(ofAny, delay)
 			}
 			if r.hasConnections(m) {

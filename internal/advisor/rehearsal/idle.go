@@ -24,7 +24,8 @@ type idleness struct {
 // nothing. It is measured only if it links to further elements, as the two directions of a
 // connection link to each other. The most recent use of any of them then counts.
 func (r *run) noteIdle(t *tally) {
-	m, parts := r.path[0].in, r.path
+	m := r.path[0].in
+	parts := r.path
 	kept := r.order.IsKept(m.Name)
 	if m.IdleTimeout == 0 || m.Expire > 0 || m.Elements == nil || m.Shape.IsArray() || kept && len(parts) == 1 {
 		return

@@ -31,7 +31,8 @@ const (
 // It returns the last result.
 func await(ctx context.Context, began time.Time, check func() (left bool, err error)) (left bool, err error) {
 	for pause := firstPause; ; pause = min(2*pause, longestPause) {
-		if left, err = check(); !left || err != nil || time.Since(began) >= maxWait {
+		left, err = check()
+		if !left || err != nil || time.Since(began) >= maxWait {
 			return left, err
 		}
 		if err := throttle.Sleep(ctx, pause); err != nil {
@@ -105,11 +106,13 @@ func (r *run) awaitPostponed(ctx context.Context) error {
 // firstElement returns the element with which a postponed connection begins, unless the connection
 // has ended.
 func (r *run) firstElement(p postponed) (first element, exists bool) {
-	if first.in = r.mapNamed(p.mapName); first.in.Store == nil { // A reload has removed the map.
+	first.in = r.mapNamed(p.mapName)
+	if first.in.Store == nil { // A reload has removed the map.
 		return first, false
 	}
 	store := first.in.Store
-	if first.slot, exists = store.Find(p.key); !exists {
+	first.slot, exists = store.Find(p.key)
+	if !exists {
 		return first, false
 	}
 	first.entry, _ = store.At(first.slot)
@@ -119,7 +122,8 @@ func (r *run) firstElement(p postponed) (first element, exists bool) {
 // recheck reports whether the obstacle of a postponed connection has cleared.
 func (r *run) recheck(p *postponed, first element) bool {
 	if why := r.trace(p.of, first); why.kind != "" {
-		p.why, p.seen = why, time.Now()
+		p.why = why
+		p.seen = time.Now()
 		return false
 	}
 	return p.why.kind == KindLate || time.Since(p.seen) >= steady
@@ -140,7 +144,8 @@ func (r *run) awaitBehind(ctx context.Context) error {
 				// programs cannot have used them.
 				keys := m.Missing[name].Waiting - m.Room[name].Waiting
 				if before, checked := t.behind[name]; !checked || before > 0 {
-					t.behind[name], left = keys, left || keys > 0
+					t.behind[name] = keys
+					left = left || keys > 0
 				}
 			}
 		}

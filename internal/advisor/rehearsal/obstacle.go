@@ -99,7 +99,8 @@ func (r *run) conclude(t *tally) Rehearsal {
 // wrong field yields an obstacle for each value.
 func foldNames(all []Obstacle) []Obstacle {
 	for i := 0; i < len(all); i++ {
-		first, ends := all[i], 0
+		first := all[i]
+		ends := 0
 		if first.Kind != KindInterface && first.Kind != KindRow {
 			continue
 		}
@@ -199,13 +200,15 @@ func addFindings(to *Rehearsal, findings finding.List, configs option.Set) (adde
 			}
 		}
 		if !slices.Contains(to.Obstacles, o) {
-			to.Obstacles, added = append(to.Obstacles, o), true
+			to.Obstacles = append(to.Obstacles, o)
+			added = true
 		}
 	}
 	for _, f := range findings.With(finding.Suspect) {
 		q := Question{Map: f.Map, Kind: kindOf(f), Text: f.String(), Settings: append([]string{}, f.Answers...), Cause: f.Cause, Values: f.Values}
 		if !slices.ContainsFunc(to.Questions, func(has Question) bool { return has.Text == q.Text }) {
-			to.Questions, added = append(to.Questions, q), true
+			to.Questions = append(to.Questions, q)
+			added = true
 		}
 	}
 	if added || to.Verdict != "" || to.Questions != nil {

@@ -103,7 +103,8 @@ func Select(members []gossip.Member, self, name string) ([]gossip.Member, error)
 		}
 	}
 	slices.Sort(others)
-	switch others = slices.Compact(others); {
+	others = slices.Compact(others)
+	switch {
 	case len(selected) > 0 || name == "":
 		return slices.SortedFunc(maps.Values(selected), func(a, b gossip.Member) int { return strings.Compare(a.Node, b.Node) }), nil
 	case name == self && len(others) > 0:
@@ -121,11 +122,13 @@ func Select(members []gossip.Member, self, name string) ([]gossip.Member, error)
 func Run(ctx context.Context, view View, members []gossip.Member) (list []Rehearsal, err error) {
 	r := run{view: view, tallies: make(map[string]*tally), unused: make(map[string]bool), overflow: make(map[string]int),
 		counted: make(map[string][]uint64), dangling: make(map[linkID]int), begins: make(map[string]int), maps: make(map[string]*Map)}
-	if r.host, err = view.Host(ctx); err != nil {
+	r.host, err = view.Host(ctx)
+	if err != nil {
 		return nil, err
 	}
 	r.order, r.carriers = linkOrder(r.host.Maps), view.Carriers()
-	if r.audited, err = view.Audit(ctx); err != nil {
+	r.audited, err = view.Audit(ctx)
+	if err != nil {
 		return nil, err
 	}
 	for _, f := range r.audited.Findings.OfKind(finding.UnusedMap).With(finding.Harmful) {
@@ -185,7 +188,8 @@ func (r *run) read(ctx context.Context, f func()) error {
 	}
 	return r.view.Read(ctx, func(lookup func(string) *Map) {
 		clear(r.maps)
-		r.lookup, r.lookups = lookup, 0
+		r.lookup = lookup
+		r.lookups = 0
 		f()
 	})
 }

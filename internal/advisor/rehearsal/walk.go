@@ -210,7 +210,8 @@ func (r *run) follow(t *tally, from element) (broken cause) {
 		}
 		next := element{in: to}
 		var known bool
-		if next.slot, known = to.Store.Find(key); known {
+		next.slot, known = to.Store.Find(key)
+		if known {
 			next.entry, _ = to.Store.At(next.slot)
 		}
 		if late := t.late[to.Name]; (!known || next.entry.Deleted) && late != nil {

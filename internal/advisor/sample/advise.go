@@ -79,7 +79,8 @@ func AdviseReplicated(w *Watched) []Advised {
 		if f.Kind != schema.Local {
 			continue
 		}
-		name, of := f.Name, w.wordAt(f.Name)
+		name := f.Name
+		of := w.wordAt(f.Name)
 		if at := of.at &^ 7; !w.Value.Layout.Known() && at+8 <= w.Value.Bytes { // Only one half may rise steadily.
 			of = rawWord("value", at, 8)
 			name = of.name
@@ -128,7 +129,8 @@ func (w *Watched) adviseNumbers() (a Advice) {
 				found, question = w.weighCode(of, found, question)
 			}
 			if found != nil && OnlyNearClock(*found) {
-				found, question = nil, "is "+nearClock+", but was not seen to move with it, so it is copied as it is. If it is a timestamp and no identifier, make it a time"
+				found = nil
+				question = "is " + nearClock + ", but was not seen to move with it, so it is copied as it is. If it is a timestamp and no identifier, make it a time"
 			}
 			if found == nil && question == "" {
 				if !p.Layout.Known() && w.evidence(of).ends {
@@ -177,7 +179,8 @@ func (w *Watched) infer(of word, all [][]timedNumber, guessed bool) (_ *Advised,
 	}
 	identity := w.isIdentity(of, all)
 	// long means that some value needs 8 bytes, and whole that the bytes form one number.
-	long, whole := false, !guessed || of.bytes < 8
+	long := false
+	whole := !guessed || of.bytes < 8
 	for _, numbers := range all {
 		for _, n := range numbers {
 			long = long || n.n>>32 != 0
@@ -264,7 +267,8 @@ const rareChance = 1e-3
 // so a fitting name or unusual indexes are also required. The result is sure only with both,
 // because the name could also denote an index of another machine.
 func (w *Watched) inferInterface(of word, all [][]timedNumber, guessed bool) (_ *Advised, question string) {
-	elements, names := 0, make(map[uint64]string)
+	elements := 0
+	names := make(map[uint64]string)
 	for _, numbers := range all {
 		for _, n := range numbers {
 			if n.n == 0 {
@@ -318,7 +322,8 @@ func (w *Watched) inferCounter(of word, all [][]timedNumber) *Advised {
 	if of.bytes < 4 {
 		return nil
 	}
-	grown, distinct := 0, make(map[uint64]bool)
+	grown := 0
+	distinct := make(map[uint64]bool)
 	for _, numbers := range all {
 		for i := 1; i < len(numbers); i++ {
 			distinct[numbers[i].n] = true
@@ -381,7 +386,8 @@ func (w *Watched) inferVariant(of word, all []word) (_ *Advised, question string
 			is, _ := w.infer(of, w.series(of, func(e *element) bool { return variant(e) == v }), false)
 			switch {
 			case is != nil && (found == nil || found.Kind == is.Kind && found.Unit == is.Unit):
-				found, with = is, append(with, v)
+				found = is
+				with = append(with, v)
 			case is == nil && sizes[v] >= 2*FewElements:
 				without = append(without, v)
 			default:

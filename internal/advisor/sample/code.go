@@ -42,7 +42,8 @@ func (w *Watched) evidence(of word) (t evidence) {
 			continue
 		}
 		t.resets = t.resets || u.InPlace && (u.Does == code.StoresNever || u.Does == code.StoresOther)
-		t.sent, t.written = t.sent || u.Does == code.Sends, t.written || u.Does <= code.Subtracts
+		t.sent = t.sent || u.Does == code.Sends
+		t.written = t.written || u.Does <= code.Subtracts
 		t.counts = t.counts || u.Does == code.Adds || u.Does == code.Subtracts
 		widened := u.Bytes < of.bytes && u.Bytes >= 4 && (isClock(u) || isIndex(u))
 		if u.At != of.at || u.Bytes != of.bytes && !widened {
@@ -172,14 +173,16 @@ func (w *Watched) weighCode(of word, found *Advised, question string) (*Advised,
 		if first, is := firstInArray(w, of.name); is && s == Silent {
 			s = min(s, (column{w, first}).asInterface().Support)
 		}
-		t.index, t.packet = t.index && s >= Silent || s == Agreed, t.packet && s >= Silent
+		t.index = t.index && s >= Silent || s == Agreed
+		t.packet = t.packet && s >= Silent
 	}
 	possible := func(u code.Unit) bool {
 		unit, _ := unitOf(u)
 		return (column{w, of}).asTime(unit).Support != Refuted
 	}
 	if !seen && !t.hidesClock(of) && !slices.ContainsFunc(slices.Concat(t.clock, t.compares), possible) {
-		t.clock, t.compares = nil, nil
+		t.clock = nil
+		t.compares = nil
 	}
 	switch {
 	case t.packet && !t.others && len(t.clock) == 0:

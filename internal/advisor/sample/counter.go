@@ -40,7 +40,8 @@ func (w *Watched) HandsOut(other *Watched) (given []Round, rest []Advised) {
 			if len(w.elements[key].numbers(key, of)) <= FewElements {
 				continue
 			}
-			if tried++; tried > maxVariants { // Further counters are probably per session, and trying them all takes seconds.
+			tried++
+			if tried > maxVariants { // Further counters are probably per session, and trying them all takes seconds.
 				break
 			}
 			round := Round{Port: w.portOfNext(of, other, func(string, []byte) string { return key }), At: of.name}
@@ -49,11 +50,13 @@ func (w *Watched) HandsOut(other *Watched) (given []Round, rest []Advised) {
 			}
 			if round.Port != "" && strings.Trim(key, "\x00") == "" {
 				// The option free supports a counter only in the first element of an array.
-				if round.From, round.To = w.ends(of, w.elements[key].numbers(key, of)); round.From != "" && round.To == "" {
+				round.From, round.To = w.ends(of, w.elements[key].numbers(key, of))
+				if round.From != "" && round.To == "" {
 					round.Port = other.widePort(round.Port)
 				}
 			}
-			counters, given = append(counters, of), append(given, round)
+			counters = append(counters, of)
+			given = append(given, round)
 			break
 		}
 	}
@@ -103,7 +106,8 @@ func (w *Watched) onlyGrows(of word) bool {
 		if u.Key || !schema.Overlap(u.At, u.Bytes, of.at, of.bytes) || u.Does == code.Reads || u.Does >= code.Sends {
 			continue
 		}
-		if adds = u.Does == code.Adds && u.At == of.at && min(u.Bytes, of.bytes) >= 4; !adds {
+		adds = u.Does == code.Adds && u.At == of.at && min(u.Bytes, of.bytes) >= 4
+		if !adds {
 			return false
 		}
 	}
@@ -128,7 +132,9 @@ func followAtDistance(elements map[string]*element, places []leaf, numbers []tim
 	for _, place := range places {
 		for _, order := range []binary.ByteOrder{binary.BigEndian, binary.LittleEndian} {
 			// ports groups the ports by their distance from the counter.
-			inserted, most, ports := 0, 0, make(map[uint16]map[uint16]bool)
+			inserted := 0
+			most := 0
+			ports := make(map[uint16]map[uint16]bool)
 			for key, e := range elements {
 				low, high, known := between(numbers, e.values[0])
 				if !known || high-low > maxBetween {

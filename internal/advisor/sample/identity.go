@@ -16,10 +16,12 @@ func (w *Watched) isIdentity(of word, all [][]timedNumber) bool {
 func (w *Watched) isInKey(of word) bool {
 	for at := of.at; at < of.at+of.bytes; at += 2 {
 		for in := 0; in+2 <= w.Key.Bytes; in += 2 {
-			same, distinct := true, make(map[string]bool)
+			same := true
+			distinct := make(map[string]bool)
 			for key, e := range w.elements {
 				part := string(e.last()[at:][:2])
-				if same = part == key[in:][:2]; !same {
+				same = part == key[in:][:2]
+				if !same {
 					break
 				}
 				distinct[part] = true
@@ -48,7 +50,8 @@ func isSequence(all [][]timedNumber, bytes int) bool {
 			numbers = append(numbers, n)
 		}
 		slices.Sort(numbers)
-		distances, most := make(map[uint64]int), 0
+		distances := make(map[uint64]int)
+		most := 0
 		for i := 1; i < len(numbers); i++ {
 			if d := numbers[i] - numbers[i-1]; d > 0 {
 				distances[d]++

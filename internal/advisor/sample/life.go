@@ -35,17 +35,22 @@ func (w *Watched) Life(a Advice) Life {
 		return l
 	}
 	for _, after := range w.timeouts(a) {
-		l.Timeout, l.Longest, l.Idle = min(cmp.Or(l.Timeout, after), after), max(l.Longest, after), max(l.Idle, after)
+		l.Timeout = min(cmp.Or(l.Timeout, after), after)
+		l.Longest = max(l.Longest, after)
+		l.Idle = max(l.Idle, after)
 	}
-	l.InCode, l.byTimer = l.Longest, HasTimer(w.Value.Layout) && Does(w.Uses, code.DeletesByTimer)
+	l.InCode = l.Longest
+	l.byTimer = HasTimer(w.Value.Layout) && Does(w.Uses, code.DeletesByTimer)
 	var timedOut []time.Duration
 	l.Counts = len(w.elements) > 0
 	for _, e := range w.elements {
 		l.Counts = l.Counts && s.Value.Alike(e.last(), make([]byte, w.Value.Bytes))
-		used, changed := false, false
+		used := false
+		changed := false
 		for i := 1; i < len(e.values); i++ {
 			alike := s.Value.Alike(e.values[i-1].value, e.values[i].value)
-			used, changed = used || alike, changed || !alike
+			used = used || alike
+			changed = changed || !alike
 		}
 		switch {
 		case changed:
@@ -62,7 +67,8 @@ func (w *Watched) Life(a Advice) Life {
 		idle := time.Duration(e.seen - max(last, e.keptAt))
 		l.Idle = max(l.Idle, idle)
 		if e.deleted && idle > soon {
-			l.Timeout, timedOut = min(cmp.Or(l.Timeout, idle), idle), append(timedOut, idle)
+			l.Timeout = min(cmp.Or(l.Timeout, idle), idle)
+			timedOut = append(timedOut, idle)
 		}
 	}
 	if len(timedOut) >= FewElements {

@@ -193,7 +193,8 @@ func (l Limit) revise(w *Watched, a *Advice) {
 	for _, f := range l.Fields() {
 		own := Advised{Field: f, Reason: "it belongs to a token bucket, which each host must keep for itself", Sure: true}
 		if l.Purpose == Windows {
-			own.Reason, own.Sure = fmt.Sprintf("it is reset with each new %s, like the counter of a rate limit's window", l.Times[0]), false
+			own.Reason = fmt.Sprintf("it is reset with each new %s, like the counter of a rate limit's window", l.Times[0])
+			own.Sure = false
 		}
 		if w.Value.Layout.Known() {
 			own.Bytes = w.wordAt(f.Name).name
@@ -210,7 +211,8 @@ func (l Limit) revise(w *Watched, a *Advice) {
 // So it suffices that programs rewrite the number beside a time and decide by it, in a map of which
 // nothing goes into packets.
 func (w *Watched) mayBeTokens(of word, times []word) bool {
-	t, name := w.evidence(of), memberName(of.name)
+	t := w.evidence(of)
+	name := memberName(of.name)
 	switch {
 	case !t.reads || t.sent || !w.Value.Layout.Known() && !slices.ContainsFunc(w.Uses, func(u code.Use) bool { return !u.Key && u.At == of.at && u.Bytes == of.bytes }):
 		return false
@@ -245,7 +247,8 @@ func (w *Watched) movesBeside(of, start word) (same, next moves) {
 	for _, e := range w.elements {
 		var grew, fell [2]int // Index 0 is for an unchanged start, and index 1 for a changed start.
 		for i := range e.values {
-			before, now := e.before(i), e.values[i].value
+			before := e.before(i)
+			now := e.values[i].value
 			from, to := of.load(before), of.load(now)
 			at := 1
 			if bytes.Equal(before[start.at:][:start.bytes], now[start.at:][:start.bytes]) {
@@ -260,8 +263,10 @@ func (w *Watched) movesBeside(of, start word) (same, next moves) {
 				fell[at] = 1
 			}
 		}
-		same.grew, same.fell = same.grew+grew[0], same.fell+fell[0]
-		next.grew, next.fell = next.grew+grew[1], next.fell+fell[1]
+		same.grew += grew[0]
+		same.fell += fell[0]
+		next.grew += grew[1]
+		next.fell += fell[1]
 	}
 	return same, next
 }

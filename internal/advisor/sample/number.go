@@ -40,12 +40,15 @@ const largestNumber = 1 << 20
 // placeholder BYTES.
 func (w *Watched) NumberIn(table *Watched, target string, n Numbering) (f Advised, is, complete bool) {
 	f = w.suspect(n.Element, schema.Number, "programs select a row of that table by it, and each host may number its rows in another way")
-	f.In, f.By = target, cmp.Or(table.endpoint(), "BYTES")
+	f.In = target
+	f.By = cmp.Or(table.endpoint(), "BYTES")
 	if w.locate(schema.Field{Name: f.Name, Kind: schema.Same}).Bytes != n.Element.Bytes {
-		f.Name, f.Bytes = n.Element.String(), ""
+		f.Name = n.Element.String()
+		f.Bytes = ""
 	}
 	if !n.Row.Key {
-		f.At, f.By = table.suspect(n.Row, schema.Number, "").Name, "key"
+		f.At = table.suspect(n.Row, schema.Number, "").Name
+		f.By = "key"
 		if hasWord(f.At, endpointWords) || !hasWord(f.At, "id index idx num number service svc") {
 			return f, false, false
 		}
@@ -56,7 +59,8 @@ func (w *Watched) NumberIn(table *Watched, target string, n Numbering) (f Advise
 	by, err := schema.CompileReference(f.By, table.Key, table.Value)
 	// f.Bytes is empty if the struct member lies in a union, and the user must then check the field.
 	complete = err == nil && n.Row.Key && f.Bytes != "" && len(w.elements) >= FewElements
-	rows, contents := make(map[uint64]bool), make(map[string]bool)
+	rows := make(map[uint64]bool)
+	contents := make(map[string]bool)
 	for key, e := range table.elements {
 		if number(n.Row, key, e) > largestNumber {
 			return f, false, false

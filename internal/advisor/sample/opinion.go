@@ -227,7 +227,8 @@ func (c column) asInterface() Opinion {
 // other than the expected one.
 func (c column) asTime(expected string) Opinion {
 	const hours = int64(2 * time.Hour)
-	numbers, now := c.latest(), c.w.until
+	numbers := c.latest()
+	now := c.w.until
 	between := func(unit string, from, to int64) Support {
 		clock := schema.Monotonic(c.w.host, unit)
 		return vote(numbers, func(n uint64) bool {
@@ -286,7 +287,8 @@ func (w *Watched) nearWallTime(numbers []uint64) bool {
 // not a timestamp if it was already a minute in the past when it was written, or if successive
 // values advance much more slowly than the clock.
 func (c column) motion(unit string) Motion {
-	all, clock := c.w.series(c.of, nil), schema.Monotonic(c.w.host, unit)
+	all := c.w.series(c.of, nil)
+	clock := schema.Monotonic(c.w.host, unit)
 	if clock == nil {
 		return Undecided
 	}
@@ -297,7 +299,9 @@ func (c column) motion(unit string) Motion {
 	first, last := int64(math.MaxInt64), int64(0)
 	for _, numbers := range all {
 		if n := numbers[len(numbers)-1]; n.from != 0 && n.n != 0 {
-			written, first, last = append(written, n.n), min(first, n.to), max(last, n.from)
+			written = append(written, n.n)
+			first = min(first, n.to)
+			last = max(last, n.from)
 		}
 	}
 	if len(written) < 2*FewElements || last-first < lateSlack {
@@ -323,11 +327,13 @@ func (c column) show(o Opinion) string {
 	}
 	var texts []string
 	for _, value := range slices.Sorted(maps.Keys(distinct))[:min(len(distinct), FewElements)] {
-		b, text := []byte(value), fmt.Sprintf("0x%x", value)
+		b := []byte(value)
+		text := fmt.Sprintf("0x%x", value)
 		if slices.Contains([]int{1, 2, 4, 8}, c.of.bytes) {
 			n := c.of.number.Load(b)
 			name, known := schema.InterfaceName(c.w.host, n)
-			switch text = fmt.Sprint(n); {
+			text = fmt.Sprint(n)
+			switch {
 			case known && o.Kind == schema.Interface:
 				text += " (" + name + ")"
 			case o.Support == Agreed:

@@ -37,7 +37,8 @@ func Counters(w *Watched, fields []schema.Field) (names []string) {
 	if w.host == nil {
 		return nil
 	}
-	taken, typed := w.declared(fields), w.Value.Layout.Known()
+	taken := w.declared(fields)
+	typed := w.Value.Layout.Known()
 	for _, of := range words("value", w.Value) {
 		if of.number.Kind != layout.Int || of.shared || of.bytes < 4 || of.at%of.bytes != 0 ||
 			slices.Contains(taken[of.at:][:of.bytes], true) || !typed && w.inParts(of) {
@@ -57,7 +58,8 @@ func Counters(w *Watched, fields []schema.Field) (names []string) {
 		case !typed:
 			w.widen(&found, of)
 		}
-		if mark(taken, of.at, of.bytes); found.Name != "" {
+		mark(taken, of.at, of.bytes)
+		if found.Name != "" {
 			names = append(names, found.Name)
 		}
 	}
@@ -123,7 +125,9 @@ const manyRises = 8
 // isRaised reports whether the samples show that programs keep raising a number. It allows for the
 // rare falls that a reset causes.
 func (w *Watched) isRaised(of word) bool {
-	rises, falls, most := 0, 0, 0
+	rises := 0
+	falls := 0
+	most := 0
 	for _, e := range w.elements {
 		own := 0
 		for i, r := range e.values {
@@ -133,7 +137,8 @@ func (w *Watched) isRaised(of word) bool {
 				falls++
 			}
 		}
-		rises, most = rises+own, max(most, own)
+		rises += own
+		most = max(most, own)
 	}
 	if most < 2 || falls*manyRises > rises {
 		return false

@@ -32,7 +32,8 @@ func PoolOf(taken []string, from, to time.Duration) *Pool {
 	p := &Pool{isSet: true}
 	slices.Sort(taken)
 	for some := range slices.Chunk(taken, len(taken)/maxOfSet+1) {
-		p.Bytes, p.next = len(some[0]), append(p.next, front{some[0], int64(from), int64(from), int64(to)})
+		p.Bytes = len(some[0])
+		p.next = append(p.next, front{some[0], int64(from), int64(from), int64(to)})
 	}
 	return p
 }
@@ -107,7 +108,8 @@ func (w *Watched) Takes(p *Pool) (t Taken, is bool) {
 	if binary.NativeEndian.Uint16([]byte{1, 0}) == 1 { // On a big-endian host, network order and host order are the same.
 		for _, l := range slices.Clone(sources) {
 			if function := map[int]string{2: "ntohs", 4: "ntohl"}[l.bytes]; function != "" {
-				l.name, l.reversed = function+"("+l.name+")", true
+				l.name = function + "(" + l.name + ")"
+				l.reversed = true
 				sources = append(sources, l)
 			}
 		}
@@ -148,11 +150,13 @@ func (w *Watched) TakesBeside(p *Pool) (t Taken, is bool) {
 	if p.Bytes != 4 || p.IsEmpty() || p.isSet {
 		return t, false
 	}
-	halves, distinct := [2]Pool{{Bytes: 2}, {Bytes: 2}}, [2]map[string]bool{{}, {}}
+	halves := [2]Pool{{Bytes: 2}, {Bytes: 2}}
+	distinct := [2]map[string]bool{{}, {}}
 	for i := range halves {
 		for _, f := range p.next {
 			f.value = f.value[2*i:][:2]
-			halves[i].next, distinct[i][f.value] = append(halves[i].next, f), true
+			halves[i].next = append(halves[i].next, f)
+			distinct[i][f.value] = true
 		}
 	}
 	i := 0
@@ -171,14 +175,16 @@ func (w *Watched) portOf(taken []front, pieces, sources []leaf, raw bool) string
 	if raw {
 		by = byWords
 	}
-	pivot, most := 0, 0
+	pivot := 0
+	most := 0
 	for i, p := range pieces {
 		values := make(map[string]bool)
 		for _, f := range taken {
 			values[f.value[p.at:][:p.bytes]] = true
 		}
 		if len(values) > most {
-			pivot, most = i, len(values)
+			pivot = i
+			most = len(values)
 		}
 	}
 	var pairs []pair
@@ -204,12 +210,15 @@ func (f *front) mayBeTakenFor(e *element) bool {
 // More than half of them must have been inserted while the port was known to be free. Some ports
 // match no element, because connections that end between two reads are never sampled.
 func (w *Watched) taking(taken []front, r *schema.Reference) map[*element]bool {
-	has, took := make(map[string][]*element), make(map[*element]bool)
+	has := make(map[string][]*element)
+	took := make(map[*element]bool)
 	for key, e := range w.elements {
 		port := string(r.Append(nil, []byte(key), e.values[0].value))
 		has[port] = append(has[port], e)
 	}
-	free, early, pairs := 0, 0, 0
+	free := 0
+	early := 0
+	pairs := 0
 	for _, f := range taken {
 		for _, e := range w.elements {
 			if f.mayBeTakenFor(e) {
@@ -270,16 +279,19 @@ func (w *Watched) distinguish(took, mirrors map[*element]bool, port *schema.Refe
 		}
 	}
 	for {
-		best, others := "", map[string]*element(nil)
+		best := ""
+		var others map[string]*element
 		for _, of := range variants {
 			condition, without := of.condition(left, took)
 			if len(without) > 0 && of.inKey() && areProtocols(of.groups(left)) {
 				// The IP protocol is preferred, because other members may merely depend on it.
-				best, others = condition, without
+				best = condition
+				others = without
 				break
 			}
 			if len(without) > len(others) {
-				best, others = condition, without
+				best = condition
+				others = without
 			}
 		}
 		if len(others) == 0 {

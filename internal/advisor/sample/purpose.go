@@ -88,19 +88,23 @@ func Judge(w *Watched, s Subject) (j Judgement) {
 	addsInPlace := !slices.ContainsFunc(decisive, func(name string) bool { return !w.addsInPlace(w.wordAt(name)) })
 	switch {
 	case j.Limit.Purpose == Windows && j.Limit.Sure && onlyLimit, j.Limit.Purpose == TokenBuckets && j.Limit.Sure:
-		j.Purpose, j.Sure = j.Limit.Purpose, true
+		j.Purpose = j.Limit.Purpose
+		j.Sure = true
 	case j.Limit.Purpose != Connections && ofClients:
 		j.Purpose = j.Limit.Purpose
 	case j.Limit.Purpose != Connections:
 	case ofClients && (j.Ban != "" || w.holdsTimedBans(s, j.Advice, times)):
-		j.Purpose, j.Sure = TimedBans, HintsAtBans(s.Name)
+		j.Purpose = TimedBans
+		j.Sure = HintsAtBans(s.Name)
 	case len(times) > 0:
 	case ofClients && len(decisive) > 0 && addsInPlace:
-		j.Purpose, j.Counters = Quota, decisive
+		j.Purpose = Quota
+		j.Counters = decisive
 		// Programs also read the hit counter of a ban, as to log its first hit.
 		j.Sure = w.readsBeside(decisive) || hintsAtLimits(s.Name) || HasWord(s.Name, "quota", "quotas")
 	case w.holdsList(s, j.Advice):
-		j.Purpose, j.Sure = List, true
+		j.Purpose = List
+		j.Sure = true
 	case len(j.Counters) > 0 && (ofClients || w.Life(j.Advice).Counts):
 		j.Purpose = Counting
 	}
@@ -162,7 +166,8 @@ func (w *Watched) isPutOff(of word, a Advice) bool {
 	if at < 0 {
 		return false
 	}
-	clock, early := schema.Monotonic(w.host, a.Fields[at].Unit), 0
+	clock := schema.Monotonic(w.host, a.Fields[at].Unit)
+	early := 0
 	for _, numbers := range w.series(of, nil) {
 		for i := 1; i < len(numbers) && clock != nil; i++ {
 			if numbers[i-1].n > clock(numbers[i].to) || a.Fields[at].present {

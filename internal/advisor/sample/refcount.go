@@ -37,14 +37,17 @@ func (w *Watched) CountsReferences(keepers []Keeper) (_ Advised, is bool) {
 		if of.shared || of.number.Kind != layout.Int || of.bytes < 4 || !w.Value.Layout.Known() && (w.inParts(of) || of.bytes > 4 && len(w.Uses) == 0) {
 			continue
 		}
-		right, several, fell := 0, 0, 0
+		right := 0
+		several := 0
+		fell := 0
 		for key, count := range counts {
 			numbers := w.elements[key].numbers(key, of)
 			last := numbers[len(numbers)-1].n
 			if last != count {
 				continue
 			}
-			if right++; count > 1 {
+			right++
+			if count > 1 {
 				several++
 			}
 			if slices.ContainsFunc(numbers, func(n timedNumber) bool { return n.n > last }) {

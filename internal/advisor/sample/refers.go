@@ -135,7 +135,8 @@ func (w *Watched) pieces(by grain) (all []leaf) {
 			continue
 		}
 		pad(l.at)
-		all, end = append(all, l), l.at+l.bytes
+		all = append(all, l)
+		end = l.at + l.bytes
 	}
 	pad(w.Key.Bytes)
 	return all
@@ -209,7 +210,8 @@ func (w *Watched) fixKind(y mapping, mappings []mapping) {
 			if is && next != b {
 				return 0, false
 			}
-			b, is = next, true
+			b = next
+			is = true
 		}
 		return b, is
 	}
@@ -236,7 +238,8 @@ func (w *Watched) find(s search) (_ mapping, is bool) {
 	}
 	grains := []grain{byMembers, byNumbers}
 	if !w.Key.Layout.Known() || !w.Value.Layout.Known() || !s.other.Key.Layout.Known() {
-		if grains = []grain{byWords}; s.other.Key.Bytes > minKeyBytes { // Single bytes of a short key would match by chance.
+		grains = []grain{byWords}
+		if s.other.Key.Bytes > minKeyBytes { // Single bytes of a short key would match by chance.
 			grains = append(grains, byBytes, byOddWords)
 		}
 	}
@@ -251,7 +254,8 @@ func (w *Watched) find(s search) (_ mapping, is bool) {
 func (w *Watched) findBy(by grain, s search) []leaf {
 	other := s.other
 	left := slices.DeleteFunc(slices.Sorted(maps.Keys(other.elements)), func(key string) bool { return s.reached[key] })
-	pieces, sources := other.pieces(by), w.sources(by)
+	pieces := other.pieces(by)
+	sources := w.sources(by)
 	if by == byNumbers {
 		other.markConstant(pieces)
 	}
@@ -262,7 +266,8 @@ func (w *Watched) findBy(by grain, s search) []leaf {
 			values[key[p.at:][:p.bytes]] = append(values[key[p.at:][:p.bytes]], key)
 		}
 		if len(values) > len(keys) {
-			pivot, keys = i, values
+			pivot = i
+			keys = values
 		}
 	}
 	if len(keys) < s.least {
@@ -319,7 +324,8 @@ func (w *Watched) isValid(y mapping, s search, elements []pair) bool {
 	if err != nil || r.Bytes() != s.other.Key.Bytes || !isPlausible(y.parts) {
 		return false
 	}
-	right, referred := 0, make(map[string]bool)
+	right := 0
+	referred := make(map[string]bool)
 	for _, from := range elements {
 		to := r.Append(nil, []byte(from.key), []byte(from.value))
 		// A small number, such as an index, matches by chance.
@@ -339,7 +345,8 @@ func (w *Watched) insertedApart(other *Watched, r *schema.Reference) bool {
 	if !Inserts(w.Uses) || !Inserts(other.Uses) {
 		return false
 	}
-	inserted, apart := 0, 0
+	inserted := 0
+	apart := 0
 	for key, e := range w.elements {
 		to := other.elements[string(r.Append(nil, []byte(key), e.values[0].value))]
 		if to == nil || e.values[0].from == 0 {
@@ -413,7 +420,8 @@ func choose(pieces, sources []leaf, pivot int, pairs []pair, by grain) []leaf {
 		// Zeros are always tried as a constant source. Other constants are less likely, because
 		// they may have been constant only in the sampled traffic.
 		zeros := string(make([]byte, p.bytes))
-		most, best := 0, 0
+		most := 0
+		best := 0
 		constants := []leaf{fixedLeaf(zeros)}
 		if p.bytes == 1 && i != pivot { // A single byte can be a constant discriminator.
 			p.fixed = commonest(pairs, p.at)
@@ -425,7 +433,8 @@ func choose(pieces, sources []leaf, pivot int, pairs []pair, by grain) []leaf {
 			if s.bytes != p.bytes || p.name == "" && s.fixed == "" {
 				continue
 			}
-			right, rank := 0, 2
+			right := 0
+			rank := 2
 			for j := 0; j < len(pairs) && right+len(pairs)-j >= most; j++ { // The loop stops once this source cannot win.
 				if is(s, pairs[j]) {
 					right++
@@ -442,7 +451,9 @@ func choose(pieces, sources []leaf, pivot int, pairs []pair, by grain) []leaf {
 				rank = 4
 			}
 			if right > most || right == most && rank > best {
-				chosen[i], most, best = s, right, rank
+				chosen[i] = s
+				most = right
+				best = rank
 			}
 		}
 		pairs = slices.DeleteFunc(pairs, func(of pair) bool { return !is(chosen[i], of) })
@@ -470,7 +481,8 @@ func join(parts []leaf, raw bool) string {
 		case last >= 0 && l.fixed != "" && before.fixed != "":
 			names[last] += l.name[len("0x"):]
 		case raw && l.follows(before):
-			l.at, l.bytes = before.at, before.bytes+l.bytes
+			l.at = before.at
+			l.bytes = before.bytes + l.bytes
 			names[last] = byteRange(l.name[:strings.IndexByte(l.name, '[')], l.at, l.bytes)
 		default:
 			names = append(names, l.name)

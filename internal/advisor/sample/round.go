@@ -127,7 +127,10 @@ func (w *Watched) bounds(next word, numbers []word) (low, high string) {
 		if of.at == next.at {
 			continue
 		}
-		below, above, closer, nearer := true, true, 0, 0
+		below := true
+		above := true
+		closer := 0
+		nearer := 0
 		for key, e := range w.elements {
 			all := e.numbers(key, of)
 			n := all[0].n
@@ -196,7 +199,9 @@ func (w *Watched) portOfNext(next word, other *Watched, holder func(key string, 
 		n      uint64
 	}
 	places := other.ports()
-	inserted, has := 0, make([]map[port]bool, 2*len(places)) // Each place has two sets of ports, for network and host byte order.
+	// Each place has two sets of ports, for network and host byte order.
+	inserted := 0
+	has := make([]map[port]bool, 2*len(places))
 	for key, e := range other.elements {
 		first := e.values[0]
 		from := holder(key, first.value)

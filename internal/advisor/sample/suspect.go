@@ -50,7 +50,8 @@ func Suspects(w *Watched, fields []schema.Field) (missing []Advised) {
 	}
 	var settled []code.Member
 	for _, f := range fields {
-		if settled = append(settled, w.locate(f)); f.Since != "" {
+		settled = append(settled, w.locate(f))
+		if f.Since != "" {
 			since := has.Value.Since()
 			settled = append(settled, code.Member{At: since.At, Bytes: since.Bytes})
 		}
@@ -91,7 +92,8 @@ func Suspects(w *Watched, fields []schema.Field) (missing []Advised) {
 		if open := outside(m, settled); open.Bytes == 0 || open != m && f.Kind != schema.Same { // Part of a number cannot have a kind.
 			continue
 		}
-		if settled = append(settled, m); !Fits(w, f) {
+		settled = append(settled, m)
+		if !Fits(w, f) {
 			f.Field, f.Sure, f.like = schema.Field{Name: f.Name, Kind: schema.Same}, false, cmp.Or(f.like, f.Kind)
 		}
 		if f.Kind == schema.Same && f.Name == m.String() {
@@ -137,7 +139,8 @@ func (w *Watched) OtherClock(fields []schema.Field) string {
 		if f.Kind != schema.Time || f.When != nil || m.Bytes == 0 || len(w.elements) == 0 {
 			continue
 		}
-		ticks, ahead := schema.Monotonic(w.host, f.Unit), 0
+		ticks := schema.Monotonic(w.host, f.Unit)
+		ahead := 0
 		for _, e := range w.elements {
 			if ticks != nil && schema.NumberOf(m.Bytes).Load(e.last()[m.At:][:m.Bytes]) > ticks(w.until+int64(month)) {
 				ahead++
@@ -181,7 +184,8 @@ func outside(m code.Member, others []code.Member) code.Member {
 		return slices.ContainsFunc(others, func(o code.Member) bool { return o.Key == m.Key && schema.Overlap(at, 1, o.At, o.Bytes) })
 	}
 	for m.Bytes > 0 && taken(m.At) {
-		m.At, m.Bytes = m.At+1, m.Bytes-1
+		m.At++
+		m.Bytes--
 	}
 	for m.Bytes > 0 && taken(m.At+m.Bytes-1) {
 		m.Bytes--
@@ -196,7 +200,8 @@ func (w *Watched) suspect(m code.Member, kind schema.Kind, reason string) Advise
 	for _, p := range w.parts() {
 		for _, of := range words(p.name, p.Type) {
 			if p.Layout.Known() && of.inKey() == m.Key && of.at == m.At && of.bytes >= m.Bytes && !of.shared {
-				f.Name, f.Bytes = of.name, byteRange(p.name, of.at, of.bytes)
+				f.Name = of.name
+				f.Bytes = byteRange(p.name, of.at, of.bytes)
 			}
 		}
 	}
@@ -223,11 +228,15 @@ func MemberName(w *Watched, f schema.Field) string {
 // the reason.
 func (w *Watched) doubt(f schema.Field) (_ Advised, is bool) {
 	m := w.locate(f)
-	t, other := w.evidence(rawWord("value", m.At, m.Bytes)), Advised{Field: schema.Field{Name: f.Name, Kind: schema.Same}}
+	t := w.evidence(rawWord("value", m.At, m.Bytes))
+	other := Advised{Field: schema.Field{Name: f.Name, Kind: schema.Same}}
 	if f.Kind == schema.Time && f.When == nil && len(t.clock) == 1 {
 		unit, known := unitOf(t.clock[0])
-		other.Kind, other.Unit, other.Reason = schema.Time, unit, "programs store the clock there in another unit"
-		other.firm, other.configured = true, f.String()
+		other.Kind = schema.Time
+		other.Unit = unit
+		other.Reason = "programs store the clock there in another unit"
+		other.firm = true
+		other.configured = f.String()
 		return other, known && unit != strings.TrimSuffix(strings.TrimPrefix(f.Unit, "ns"), "/1")
 	}
 	if f.Kind != schema.Local || f.Confirmed || f.References {
@@ -252,9 +261,11 @@ func (w *Watched) doubt(f schema.Field) (_ Advised, is bool) {
 	other.firm = other.Reason != "" || t.hidesClock(rawWord("value", m.At, m.Bytes))
 	switch {
 	case does(code.ComparesClock, code.MayBeTime), does(code.StoresClock, code.StoresEnd) && t.reads:
-		other.like, other.Reason = schema.Time, "a field is local, and programs decide by it as by a time"
+		other.like = schema.Time
+		other.Reason = "a field is local, and programs decide by it as by a time"
 	case does(code.IsInterface):
-		other.like, other.Reason = schema.Interface, "a field is local, and programs use it as the index of an interface"
+		other.like = schema.Interface
+		other.Reason = "a field is local, and programs use it as the index of an interface"
 	}
 	f.Confirmed = true
 	other.instead = f.String()
@@ -272,7 +283,8 @@ func (w *Watched) doubt(f schema.Field) (_ Advised, is bool) {
 // send. A daemon writes the other bytes, and can edit them at any time.
 func (w *Watched) programsFill(m code.Member) bool {
 	for at := m.At; at < m.At+m.Bytes; at++ {
-		used, stored := false, false
+		used := false
+		stored := false
 		for _, u := range w.Uses {
 			if !u.Key && schema.Overlap(at, 1, u.At, u.Bytes) {
 				used = used || u.Does == code.Reads || u.Does == code.Sends
@@ -301,32 +313,41 @@ func (w *Watched) suspectsByCode() (all []Advised) {
 			continue
 		case isClock(u) && known:
 			f = w.suspect(u.Member, schema.Time, "programs store this host's monotonic clock there, or compare it with that clock")
-			f.Unit, f.firm = unit, t.hidesClock(of)
+			f.Unit = unit
+			f.firm = t.hidesClock(of)
 		case isClock(u), u.Does == code.MayBeTime:
 			f = w.suspect(u.Member, schema.Same, "programs combine these bytes with this host's monotonic clock, so they may hold a timestamp")
-			f.like, f.firm, f.instead = schema.Time, t.hidesClock(of), "local confirmed"
+			f.like = schema.Time
+			f.firm = t.hidesClock(of)
+			f.instead = "local confirmed"
 			f.weak = u.Key && !isClock(u)
 			if u.Bytes == 8 && !isClock(u) && !u.Key {
-				f.Kind, f.instead = schema.Time, ""
+				f.Kind = schema.Time
+				f.instead = ""
 			}
 		case isIndex(u):
 			f = w.suspect(u.Member, schema.Interface, "programs store the index of an interface there, or use it as one")
-			if f.Sure = u.Bytes == 4 && !t.others; t.others {
+			f.Sure = u.Bytes == 4 && !t.others
+			if t.others {
 				f.like = schema.Interface
 			}
 		case u.Does == code.StoresUnknown:
 			f = w.suspect(u.Member, schema.Same, "programs store something there that may be of this host, and the analysis cannot tell what")
 		case u.Does == code.Escapes:
 			f = w.suspect(u.Member, schema.Same, "programs pass it to the kernel, and the analysis cannot tell as what")
-			if f.like = schema.Interface; u.Bytes <= 4 && u.Bytes > 1 {
+			f.like = schema.Interface
+			if u.Bytes <= 4 && u.Bytes > 1 {
 				f.Kind = schema.Interface
 			}
 		case u.Does == code.Adds && !u.Key && t.sent:
 			f = w.suspect(u.Member, schema.Same, "programs increment a number and put it into packets, so another host's copy can lag")
-			f.firm, f.instead = true, "local confirmed"
+			f.firm = true
+			f.instead = "local confirmed"
 			if slices.ContainsFunc(uses, func(o code.Use) bool { return o.Does == code.GoesBetween && o.At == u.At }) {
-				f.Reason, f.instead = "programs use it as a port counter, which the option free needs to be local initial", "local initial"
-				f.Kind, f.Initial = schema.Local, true
+				f.Reason = "programs use it as a port counter, which the option free needs to be local initial"
+				f.instead = "local initial"
+				f.Kind = schema.Local
+				f.Initial = true
 			}
 		default:
 			continue
@@ -361,7 +382,8 @@ func (w *Watched) suspectsBySamples() (all []Advised) {
 			if of.number.Kind != layout.Int || of.bytes < 2 || !p.Layout.Known() && w.inParts(of) {
 				continue
 			}
-			t, series := w.evidence(of), w.series(of, nil)
+			t := w.evidence(of)
+			series := w.series(of, nil)
 			found, _ := w.infer(of, series, !p.Layout.Known())
 			switch {
 			case t.isPortable(of):

@@ -55,7 +55,8 @@ func (w *Watched) inferTime(of word, all [][]timedNumber, late int64) (_ *Advise
 		if (text == "s" || text == "jiffies/256") && !repeats(all) {
 			found.Sure = false // The number may be a serial number of connections that arrive at a steady rate.
 		}
-		if found.ahead = ahead > 0; found.ahead {
+		found.ahead = ahead > 0
+		if found.ahead {
 			found.Reason = fmt.Sprintf("in %d elements, it is set like a deadline: this host's monotonic clock plus a fixed timeout", ahead)
 			found.Sure = text == "" && namesEnd(of.name)
 		}
@@ -93,7 +94,10 @@ func (w *Watched) nearTime(of word, all [][]timedNumber) (near int) {
 	if of.bytes < 8 {
 		return 0
 	}
-	other, seen, round, distinct := 0, 0, true, make(map[uint64]bool)
+	other := 0
+	seen := 0
+	round := true
+	distinct := make(map[uint64]bool)
 	for _, numbers := range all {
 		last := numbers[len(numbers)-1]
 		switch n := last.n; {
@@ -175,7 +179,8 @@ func (w *Watched) followClock(all [][]timedNumber, most uint64, late int64, cloc
 	for _, numbers := range all {
 		var own lead
 		var each []lead
-		now, possible := true, true
+		now := true
+		possible := true
 		for _, n := range numbers {
 			if n.n == 0 || n.n >= min(most, math.MaxInt64) { // These values mean "never".
 				continue
@@ -187,7 +192,8 @@ func (w *Watched) followClock(all [][]timedNumber, most uint64, late int64, cloc
 			from, to := clock(n.from-late), clock(n.to+slack)
 			l := lead{int64(n.n - to), int64(n.n - from), from, to, 1}
 			now = now && l.least <= 0 && l.most >= 0
-			own, each = own.with(l), append(each, l)
+			own = own.with(l)
+			each = append(each, l)
 		}
 		switch {
 		case !possible:
@@ -252,7 +258,8 @@ func (w *Watched) isWallTime(all [][]timedNumber, late int64) bool {
 func (a *Advised) orLocal(of word) *Advised {
 	whole := []schema.Field{{Name: "value", Kind: schema.Time, Unit: a.Unit}}
 	if _, err := schema.Compile(whole, schema.Type{}, schema.Type{Bytes: of.bytes, Layout: of.number}); err != nil {
-		a.Kind, a.Unit = schema.Local, ""
+		a.Kind = schema.Local
+		a.Unit = ""
 		a.Reason += ", and the field wraps around too soon to hold a timestamp"
 	}
 	return a

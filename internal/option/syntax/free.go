@@ -67,7 +67,8 @@ func parseAllocator(line string) (p Allocator, err error) {
 	if at < 0 {
 		return p, errors.New("want the queue of free ports, and what of an element is its port, such as /sys/fs/bpf/nat/free_ports=value.port")
 	}
-	if p.When = strings.TrimSpace(when); limited {
+	p.When = strings.TrimSpace(when)
+	if limited {
 		if err := schema.CheckWhen(p.When); err != nil {
 			return p, err
 		}
@@ -86,7 +87,8 @@ func parseAllocator(line string) (p Allocator, err error) {
 		}
 		*to += word
 	}
-	if p.From, p.To = parseBound(low), parseBound(high); low == "" && high+p.Of != "" {
+	p.From, p.To = parseBound(low), parseBound(high)
+	if low == "" && high+p.Of != "" {
 		return p, errors.New("say which ports your program gives out, such as from 1024 to 65535")
 	}
 	return p, nil
