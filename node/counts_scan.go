@@ -178,7 +178,8 @@ func (c *counts) awaitsDelete(element []byte) bool {
 		return false
 	}
 	slot, known := state.Store.Find(element)
-	if !known || c.of.Direction == DirectionSend || c.of.Shape.IsArray() || state.HasOwners() {
+	neverDeletes := c.of.Direction == DirectionSend || c.of.Shape.IsArray()
+	if !known || neverDeletes || state.HasOwners() {
 		return false
 	}
 	e, _ := state.Store.At(slot)

@@ -41,7 +41,8 @@ func (m *Map) outdated(now int64) bool {
 // extraDue reports whether an extra scan is due. If the operator has set the interval of scans, only
 // a map with fields gets extra scans.
 func (sc *Scanner) extraDue(m *Map, now int64) bool {
-	if m.ScansEvery() <= extraInterval || sc.FixedInterval && m.Translation() == nil {
+	onlyRegular := sc.FixedInterval && m.Translation() == nil
+	if m.ScansEvery() <= extraInterval || onlyRegular {
 		return false
 	}
 	// Counting the keys ahead keeps extra scans out of a flood of recorded changes.

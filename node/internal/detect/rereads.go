@@ -76,7 +76,8 @@ func (f *rereads) schedule(recent *recentKeys, now int64) {
 	for i := range recent {
 		due = min(due, max(recent[i].Next(), now+int64(feature.SettleTick)))
 	}
-	if due == math.MaxInt64 || f.timerDue != 0 && f.timerDue <= due {
+	firesInTime := f.timerDue != 0 && f.timerDue <= due
+	if due == math.MaxInt64 || firesInTime {
 		return
 	}
 	f.timerDue = due
@@ -100,7 +101,8 @@ func (f *rereads) round() {
 		}
 		left := rereadLimit
 		found := false
-		if f.sc.Capture.Backlog() || m.State.Unsettled.Len() >= feature.LookupLimit && m.State.Unsettled.Behind(now) > 0 {
+		lookupsAreBehind := m.State.Unsettled.Len() >= feature.LookupLimit && m.State.Unsettled.Behind(now) > 0
+		if f.sc.Capture.Backlog() || lookupsAreBehind {
 			left = 0
 		}
 		for i := range recent {

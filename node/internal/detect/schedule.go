@@ -48,7 +48,8 @@ func (sc *Scanner) Start(ctx context.Context, view *feature.Map) {
 
 // mayStart reports whether the map is live, and no regular or extra scan is running.
 func (m *Map) mayStart() bool {
-	return !m.running && m.Kernel != nil && !m.Replaced && m.Stage == feature.Live
+	isLive := m.Kernel != nil && !m.Replaced && m.Stage == feature.Live
+	return isLive && !m.running
 }
 
 // startExtra starts an extra scan.
@@ -62,7 +63,8 @@ func (sc *Scanner) startExtra(ctx context.Context, m *Map) {
 			if err == nil {
 				m.LastScan = sc.Time()
 			}
-			if m.wanted || m.requested != nil || m.Lost || m.outdated(sc.host.Now()) {
+			isAskedFor := m.wanted || m.requested != nil
+			if isAskedFor || m.Lost || m.outdated(sc.host.Now()) {
 				sc.start(ctx, m)
 			}
 		})
@@ -99,7 +101,8 @@ func (sc *Scanner) start(ctx context.Context, m *Map) {
 		} else {
 			err = sc.scanChanges(ctx, m, kind, request.report())
 		}
-		if err != nil && ctx.Err() == nil && !errors.Is(err, loop.ErrStopped) && !errors.Is(err, feature.ErrReplaced) {
+		wasEnded := ctx.Err() != nil || errors.Is(err, loop.ErrStopped) || errors.Is(err, feature.ErrReplaced)
+		if err != nil && !wasEnded {
 			sc.host.Log.Warn("cannot scan the map", "map", m.Name, "error", err)
 		}
 		var later []func(context.Context)
