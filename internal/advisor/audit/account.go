@@ -8,6 +8,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/mapgossip/mapgossip/internal/advisor"
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
@@ -166,7 +167,8 @@ func localLine(target string, confirmed bool) string {
 // alone can tell. Maps that are local, or need a comparison with another host, go to r.others. uses
 // is nil if the code cannot be read.
 func (r *Result) account(ctx context.Context, in reach, replicated, allocators []uint32, uses []code.Use) {
-	s, pins := r.setup, r.setup.pins()
+	s := r.setup
+	pins := sync.OnceValue(s.pins) // The search opens every pin, and is needless until a program uses a map.
 	known := slices.Concat(replicated, allocators)
 	var profiles []profile.Profile
 	for _, c := range s.Configs {
@@ -191,7 +193,7 @@ func (r *Result) account(ctx context.Context, in reach, replicated, allocators [
 	profiled := !slices.ContainsFunc(s.Maps, func(m Map) bool { return !m.HasBuiltInProfile() })
 	isOther := func(id uint32) bool { return !slices.Contains(known, id) }
 	for _, pm := range in.sorted() {
-		m := unshared{ProgramMap: pm, pins: pins[pm.ID], uses: sample.UsesOf(uses, pm.ID)}
+		m := unshared{ProgramMap: pm, pins: pins()[pm.ID], uses: sample.UsesOf(uses, pm.ID)}
 		m.filled = m.hasElements() && !strings.HasSuffix(m.Type, "array") && sample.Inserts(m.uses)
 		m.selects = slices.ContainsFunc(uses, func(u code.Use) bool { return u.Does == code.InTurn && u.From.Map == m.ID && !isOther(u.Map) })
 		sessions := s.hasSessions(m, replicated)

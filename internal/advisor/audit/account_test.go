@@ -392,3 +392,20 @@ func TestOldPinLikeADaemonsMap(t *testing.T) {
 		t.Errorf("an old pin: %+v", list)
 	}
 }
+
+func TestPinsAreSearchedOnlyIfProgramsUseAMap(t *testing.T) {
+	for _, used := range []bool{false, true} {
+		a := newAgent(mapwatch.TypeHash)
+		if !used {
+			a.Unload(dir + "flows")
+		}
+		a.AddMap(mapwatch.Shape{Target: dir + "unrelated"})
+		a.Unload(dir + "unrelated")
+		if _, err := a.audit(t); err != nil {
+			t.Fatal(err)
+		}
+		if searched := slices.Contains(a.described, dir+"unrelated"); searched != used {
+			t.Errorf("programs use a map: %t, but pins were searched: %t", used, searched)
+		}
+	}
+}

@@ -37,6 +37,7 @@ type agent struct {
 	second     string // second is the pin of the map with ID 2.
 	usesErr    error
 	local      option.Local
+	described  []string // described has the targets of all calls of Describe.
 }
 
 func newAgent(mapType string) *agent {
@@ -49,6 +50,11 @@ func newAgent(mapType string) *agent {
 // Open also finds the second map by its ID.
 func (a *agent) Open(target string) (mapwatch.Map, error) {
 	return a.Kernel.Open(strings.Replace(target, "id:2", a.second, 1))
+}
+
+func (a *agent) Describe(target string) (mapwatch.Description, error) {
+	a.described = append(a.described, target)
+	return a.Kernel.Describe(target)
 }
 
 func (a *agent) Uses(ctx context.Context, ids []uint32) ([]code.Use, error) {
