@@ -6,16 +6,16 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// Receive merges an entry that another member has sent, whose ID is from. It returns the entry's
-// slot, and whether the entry won. It does not retain the memory of e. The argument joining says
-// that the sender has not completed a sync of this map since it started.
+// Receive merges an entry that another member has sent. It returns the entry's slot, and whether
+// the entry won. It does not retain the memory of e. The argument from is the sender's ID, and
+// joining says that the sender has not completed a sync of this map since it started.
 //
 // The error is crdt.ErrDeleted if the key was deleted after the entry's version. A joining sender
 // also gets ErrDeleted for a pre-existing element of its own whose key the store lacks, if the
-// members had stopped waiting for that sender. The members may have deleted the key and collected
-// its tombstone meanwhile. Any other error means that e does not fit the map.
+// members have collected tombstones without waiting until that sender had them. One of those may
+// have deleted the key. Any other error means that e does not fit the map.
 func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot crdt.Slot, won bool, err error) {
-	if m.totals != nil {
+	if m.totals != nil { // This Map stores the entries of a Counts, which no kernel map gets.
 		return m.totals.receive(e, from)
 	}
 	if m.Capacity.lru && Dropped(e) {
@@ -28,6 +28,8 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 	if !known && joining && m.mayHaveMissedDelete(&e, from) {
 		return 0, false, crdt.ErrDeleted
 	}
+	// These values hold for a key that the store lacks. Such a key counts as absent, so a tombstone
+	// leaves its content the same.
 	r := receipt{known: known, same: e.Deleted, isNew: !e.Deleted, prior: absence}
 	if known {
 		cur, _ := m.Store.At(slot)
@@ -64,9 +66,9 @@ type receipt struct {
 	isNew   bool        // the received entry is live, and the store had no live entry
 	waiting bool        // the earlier entry has not reached the kernel map
 	holds   holding     // how the kernel map's content compares with the received entry
-	prior   fingerprint // what the kernel map holds, unless waiting is set
-	// older is what the kernel map may hold until the write. It is nil unless a lookup may delay
-	// that write.
+	prior   fingerprint // the earlier entry's content; valid only if the received entry wins and waiting is not set
+	// older is the earlier entry's content in full, which is saved to disk while the kernel map may
+	// still hold it. It is nil unless a lookup may delay the write.
 	older     *Content
 	unsettled *unsettledKey // the key's pending lookup, or nil
 	arrival   arrival       // what Conns has decided
@@ -101,9 +103,11 @@ func (m *Map) compareWithKernel(r *receipt, slot crdt.Slot, key []byte) {
 			*r.older = contentOf(cur).Clone()
 		}
 	}
-	// Without sendsAll, the kernel may hold a change that was not replicated.
-	kernelHasValue := r.same && !r.waiting && m.options.sendsAll()
-	if kernelHasValue && !r.arrival.mustWrite {
+	// The kernel map has got this content already, so the entry needs no write. That holds even
+	// after an unconfirmed write: the key stays unsettled, and its lookup decides. Without sendsAll,
+	// the kernel may hold a change that was not replicated.
+	kernelGotValue := r.same && !r.waiting && m.options.sendsAll()
+	if kernelGotValue && !r.arrival.mustWrite {
 		r.holds = holdsEntry
 	}
 }
@@ -120,7 +124,9 @@ func (m *Map) noteReceived(r *receipt, slot crdt.Slot, e *crdt.Entry, from strin
 	if r.isNew {
 		m.noteRecent(slot, Received)
 	}
-	if r.arrival.mustWrite && r.same {
+	// mustWrite is set only if e moves an element of this member to another owner.
+	onlyOwnerChanged := r.arrival.mustWrite && r.same
+	if onlyOwnerChanged {
 		m.Conns.ownerChanged(slot, e, now)
 	}
 }
@@ -131,10 +137,12 @@ func (m *Map) queueReceived(r *receipt, slot crdt.Slot, e *crdt.Entry, v verdict
 	if !r.waiting {
 		m.keys.wait(slot, r.prior)
 	}
+	// A lapsed entry was left out of the kernel map because its connection was over. Unsetting
+	// flagEvicted clears that state, so it is read first.
 	lapsed := m.Conns.isLapsed(slot)
 	m.keys.unset(slot, flagEvicted)
-	// The tombstone of an expiry, or of a delete in the owner's name, does not have the time of the
-	// delete. So it must not be measured as replication lag.
+	// The tombstone of an expiry, or of a delete by proxy (in the name of an absent owner), does not
+	// have the time of the delete. So it must not be measured as replication lag.
 	if r.arrival.isBackdated() {
 		m.keys.unset(slot, flagFresh)
 	} else {
@@ -166,16 +174,17 @@ func (m *Map) queueReceived(r *receipt, slot crdt.Slot, e *crdt.Entry, v verdict
 	m.Backlog.writeUnlessTaken(slot)
 	// The version of an expiry or of a connection's tombstone does not say whether it is late. Conns
 	// has its own lookup for these.
-	ordinary := r.arrival.how == endDeleted
+	ordinary := r.arrival.how == endDeleted // endDeleted is the zero value, so updates have it, too.
 	versionShowsTime := ordinary && !(e.Deleted && m.Conns.backdatesDeletes())
 	if versionShowsTime {
 		m.lookUpIfLate(slot, &e.Version)
 	}
-	m.Unsettled.again(e.Key, now)
+	m.Unsettled.again(e.Key, now) // If the key is unsettled, the write outdates its lookup.
 }
 
 // mayHaveMissedDelete reports whether e is a pre-existing element of its sender, from, whose key
-// the members may have deleted and forgotten while they did not wait for that sender.
+// the members may have deleted. They may have collected the tombstone before that sender got it.
 func (m *Map) mayHaveMissedDelete(e *crdt.Entry, from string) bool {
-	return e.Version.Time.Wall == 0 && e.Version.Member == from && m.Store.Progress().MissedDeletes(from)
+	hasUnknownAge := e.Version.Time.Wall == 0 // Only a pre-existing element has no wall time.
+	return hasUnknownAge && e.Version.Member == from && m.Store.Progress().MissedDeletes(from)
 }

@@ -5,13 +5,27 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// Record takes one change that the kernel has reported. wall is c.Captured as wall time. If the change
-// became the key's entry, Record returns its slot and true. It does not retain the memory of c.
+// Records can arrive late, and in another order than their writes. Two things give an order:
+//
+//   - The watermark is the boot time before which every record has arrived. So a record that arrives
+//     now is newer than each event before the watermark. Its order to a later event is unknown.
+//   - A context is one thread, or the softirqs of one CPU. The records of one known context arrive
+//     in the order of their writes (mapwatch.Context.Ordered).
+//
+// Two changes cross if neither rule orders them. A lookup then shows which one the kernel map holds.
+
+// Record takes one change that the kernel has reported. c.Captured and now are boot times, and wall
+// is c.Captured as wall time. If the change became the key's entry, Record returns its slot and
+// true. It does not retain the memory of c.
 func (m *Map) Record(c mapwatch.Change, wall, now int64) (crdt.Slot, bool) {
+	// A delete frees capacity for an entry that the kernel has refused. An eviction frees none,
+	// because the kernel evicts only for inserts.
 	if c.Kind == mapwatch.Deleted && !m.array {
 		m.Backlog.gainCapacity(1)
 	}
 	removal := c.Kind == mapwatch.Deleted || c.Kind == mapwatch.Evicted
+	// A standby does not replicate the removal of another host's element, so the entry outlives
+	// the element. Standby.outlives has the whole rule.
 	outlives := removal && m.Standby.at(c.Captured) && m.Standby.outlives(c.Key)
 	if !outlives && m.recordKey(&c, now) {
 		return 0, false
@@ -52,19 +66,27 @@ func (m *Map) Record(c mapwatch.Change, wall, now int64) (crdt.Slot, bool) {
 // recordKey handles a record that does not say what the key holds now, by scheduling a lookup. It
 // returns false for any other record.
 func (m *Map) recordKey(c *mapwatch.Change, now int64) bool {
-	switch {
-	case c.Kind == mapwatch.Touched:
+	if c.Kind == mapwatch.Touched {
 		u := m.Unsettled.touch(c.Key, c.Captured, now)
-		if u.touched == c.Captured {
+		isLatest := u.touched == c.Captured
+		if isLatest { // If the CPUs differ, the lookup needs to know which one wrote last.
 			u.cpu = c.CPU
 		}
-	case m.options.PerCPU && !m.options.AnyCPU && m.recordSome(c, now):
-	case c.Kind == mapwatch.Deleted && (m.NoValues || m.Capacity.Private != nil):
-		m.Unsettled.touch(c.Key, c.Captured, now).removedBy[byProgram] = true
-	default:
-		return false
+		return true
 	}
-	return true
+	if m.options.PerCPU && !m.options.AnyCPU {
+		scheduled := m.recordSome(c, now)
+		if scheduled {
+			return true
+		}
+	}
+	// With NoValues, updates reach the store only through lookups, and a delete must not overtake
+	// them. With Private, the deleted element may be one that is not replicated.
+	if c.Kind == mapwatch.Deleted && (m.NoValues || m.Capacity.Private != nil) {
+		m.Unsettled.touch(c.Key, c.Captured, now).removedBy[byProgram] = true
+		return true
+	}
+	return false
 }
 
 // recordFacts returns what a record shows about its key. The argument outlives says that the record
@@ -79,6 +101,7 @@ func (m *Map) recordFacts(c *mapwatch.Change, slot crdt.Slot, known, outlives bo
 		if m.Capacity.evicts() {
 			return facts{holds: m.afterRemoval(c, slot, known, false), cause: byKernel}, nil
 		}
+		// With Options.EvictDeletes, the eviction counts as a program's delete.
 	}
 	got := Content{c.Kind == mapwatch.Updated, c.Value}
 	k = facts{holds: holdsChange, policy: m.policy(got, slot, known)}
@@ -93,6 +116,8 @@ func (m *Map) recordFacts(c *mapwatch.Change, slot crdt.Slot, known, outlives bo
 		m.Counters.Echoes++
 		return facts{holds: holdsUnknown}, nil
 	}
+	// Without Values.normal, even a write of the same value is a change. With it, a write is a change
+	// only if the relevant bytes differ.
 	if m.Values.normal != nil && got.Present && !m.keys.waits(slot) {
 		if cur, _ := m.Store.At(slot); m.Values.Same(got, contentOf(cur)) {
 			k.holds = holdsEntry
@@ -105,10 +130,12 @@ func (m *Map) recordFacts(c *mapwatch.Change, slot crdt.Slot, known, outlives bo
 		k.holds = holdsEntry
 		m.LRU.wrote(slot, got)
 	}
-	// If the key is settled and the value is unchanged, both programs wrote the same, and their
-	// order does not matter.
-	settled := k.holds != holdsChange && m.Unsettled.find(c.Key) == nil
-	if m.mayCross(&r, c) && !settled && !m.options.Copies {
+	// If the key is settled and the value is unchanged, this write and the one that it may cross
+	// have the same value, and their order does not matter.
+	orderIsIgnorable := k.holds != holdsChange && m.Unsettled.find(c.Key) == nil
+	if m.mayCross(&r, c) && !orderIsIgnorable && !m.options.Copies {
+		// With holdsEntry, the record would be dropped. It must be stamped, so that mergeRecord
+		// notes the crossed contents for the lookup.
 		if k.holds == holdsEntry {
 			k.holds = holdsDue
 		}
@@ -142,6 +169,8 @@ func (m *Map) afterRemoval(c *mapwatch.Change, slot crdt.Slot, known, standby bo
 	crossesAgent := r.applyEnd != 0 && r.applyEnd >= m.Unsettled.watermark
 	late := c.Captured < r.since
 	orderUnknown := m.mayCross(&r, c) || crossesAgent || late
+	// If the entry is a tombstone or still waits, the removed element was not the entry's. On
+	// standby, that makes no difference for a waiting entry: it is held back in either case.
 	mayConcernOlder := e.Deleted || (m.keys.waits(slot) && !standby)
 	if mayConcernOlder || orderUnknown || m.options.Copies {
 		return holdsUnknown
@@ -188,6 +217,8 @@ func (m *Map) stampRecord(c *mapwatch.Change, slot crdt.Slot, known, same bool, 
 		// so the change gets the zero time to make sure that it loses.
 		v.Time = crdt.Timestamp{}
 	}
+	// The comparison must precede the merge, which replaces the entry. Map.repeats then ignores
+	// further writes of this value for a while.
 	rewrites := known && m.rewrites(slot, got)
 	slot, won := m.mergeRecord(c, v, same, before, crossed, now)
 	if won && rewrites {
@@ -221,14 +252,14 @@ func (m *Map) before(slot crdt.Slot) fingerprint {
 	return m.Values.fingerprint(contentOf(e))
 }
 
-// mergeRecord merges a recorded change with the version v. The other arguments are those of
-// stampRecord.
+// mergeRecord merges a recorded change with the version v. The argument before is the result of
+// Map.before, or absence for a new key. The other arguments are those of stampRecord.
 func (m *Map) mergeRecord(c *mapwatch.Change, v crdt.Version, same bool, before fingerprint, crossed []fingerprint, now int64) (crdt.Slot, bool) {
 	got := Content{c.Kind == mapwatch.Updated, c.Value}
-	if !got.Present {
+	if !got.Present { // If the owner is absent, this becomes a delete by proxy, with another version.
 		v = m.Conns.deleting(c.Key, v)
 	}
-	entries, _ := m.Store.Len()
+	entriesBefore, _ := m.Store.Len() // A higher number after the merge shows an insert.
 	slot, won, err := m.mergeLocal(crdt.Entry{Key: c.Key, Value: c.Value, Deleted: !got.Present, Version: v}, now)
 	if err != nil { // The only error is a wrong size, which the capture rules out.
 		m.Unsettled.add(c.Key, now)
@@ -244,13 +275,15 @@ func (m *Map) mergeRecord(c *mapwatch.Change, v crdt.Version, same bool, before 
 	concurrent := ours.applied != 0 || crossed != nil // The agent or another program has written the key, too.
 	unsettled := !won || concurrent || m.options.PerCPU
 	mayCrossDelete := r.deleted && r.captured >= m.Unsettled.watermark
-	deleted := !got.Present || mayCrossDelete
+	// An update may have preceded the delete that it crosses. If the lookup then finds no element,
+	// a program has deleted the key, and the kernel has not evicted it.
+	mayBeDeleted := !got.Present || mayCrossDelete
 	if won {
 		if same {
 			m.Counters.Refreshed++
 		} else {
 			m.Counters.Local++
-			m.noteRecentRecord(slot, got, entries)
+			m.noteRecentRecord(slot, got, entriesBefore)
 		}
 		m.changed(slot, "")
 		m.Conns.stamped(slot, got, c.Captured)
@@ -264,7 +297,7 @@ func (m *Map) mergeRecord(c *mapwatch.Change, v crdt.Version, same bool, before 
 	}
 	switch {
 	case m.options.Copies:
-		if !won {
+		if !won { // The outdated copy is the one that the program has written.
 			before = m.Values.fingerprint(got)
 		}
 		m.Backlog.writeCopies(slot, before)
@@ -275,14 +308,17 @@ func (m *Map) mergeRecord(c *mapwatch.Change, v crdt.Version, same bool, before 
 		m.keys.unset(slot, flagEvicted)
 		m.keys.wait(slot, m.Values.fingerprint(got))
 	}
+	// The change outdates an earlier lookup of the key. The call clears removedBy, so it comes first.
 	m.Unsettled.again(c.Key, now)
 	if unsettled {
 		u := m.Unsettled.add(c.Key, now)
-		u.removedBy[byProgram] = deleted
+		u.removedBy[byProgram] = mayBeDeleted
 		u.crossed = append(u.crossed, crossed...)
 		if m.options.PerCPU { // Other CPUs may still have the earlier value.
 			u.past = append(u.past, before)
 		}
+		// This lookup precedes the save, and usually lets Confirm settle the key at once. If not, the
+		// lookup that add has scheduled decides, once the watermark has passed it.
 		m.out.Lookup = append(m.out.Lookup, slot)
 	}
 	return slot, won
