@@ -43,6 +43,8 @@ type counts struct {
 	checksInherited bool
 
 	recounts recounts
+	// awaitedNew has the elements without an entry that a scan has found for a waiting caller.
+	awaitedNew map[string]struct{}
 
 	clocks  clock.Members // for windows
 	watched bool          // watchWindows is running.
@@ -126,6 +128,7 @@ func (x *countsFeature) Subscribe(on *feature.Hooks) {
 		}
 	}
 	on.Saved.Add(ready(x.end))
+	on.Saved.Add(ready((*counts).readAwaited))
 	on.Writing.Add(ready(x.prepare))
 	on.Executed.Add(ready((*counts).written))
 	on.Flushed.Add(func(m *feature.Map) {

@@ -50,7 +50,7 @@ type countScan struct {
 	c       *counts
 	kernel  *hostmap.Translated
 	how     reconcile.Counting
-	changes bool                // The scan is a change scan.
+	kind    feature.CountingScan
 	judges  bool                // The scan is the last one for which the Provenance of the numbers matters.
 	recount []byte              // recount has the keys of the recounts that this scan has taken.
 	seen    map[string]struct{} // seen has the elements of an array that the scan has passed.
@@ -58,16 +58,20 @@ type countScan struct {
 }
 
 // beginScan implements detect.Config.Counting.
-func (x *countsFeature) beginScan(m *feature.Map, changes bool) feature.CountHooks {
+func (x *countsFeature) beginScan(m *feature.Map, kind feature.CountingScan) feature.CountHooks {
 	c := x.maps.counts[m]
 	x.startWindows(c)
-	s := &countScan{x: x, c: c, kernel: m.Translation(), how: x.counting(c), changes: changes}
+	s := &countScan{x: x, c: c, kernel: m.Translation(), how: x.counting(c), kind: kind}
+	// The entries that earlier scans could bring have come, unless lookups are still pending.
+	if m.State.Unsettled.Len() == 0 || len(c.awaitedNew) > m.Shape.MaxEntries {
+		c.awaitedNew = nil
+	}
 	if m.Shape.IsArray() {
 		s.seen = make(map[string]struct{})
 	}
 	s.judges = s.how.Synced && c.sums.Provenance() != nil
 	hooks := feature.CountHooks{Whole: s.judges, Read: s.read, Done: s.done}
-	if changes {
+	if kind.Changes {
 		s.recount = c.recounts.keys
 		hooks.Recounts = c.recounts.keys
 		hooks.All = c.recounts.all || s.judges
@@ -110,6 +114,8 @@ func (s *countScan) read(chunk scan.Chunk) {
 		if known && s.differs(&chunk, i, key) {
 			c.sums.Read(key)
 			differing = append(differing, i)
+		} else if known && s.kind.Awaited && c.sums.AwaitsEntry(key, &s.how) {
+			c.awaitNew(key)
 		}
 		if s.seen != nil {
 			s.seen[string(key)] = struct{}{}
@@ -124,7 +130,7 @@ func (s *countScan) read(chunk scan.Chunk) {
 	for _, i := range differing {
 		key, _ := s.sharedKey(chunk.Key(i))
 		// Change scans do not know what a full scan has read.
-		isSettled := s.changes && !s.differs(&chunk, i, key)
+		isSettled := s.kind.Changes && !s.differs(&chunk, i, key)
 		if !isSettled && !c.sums.Waits(key) {
 			c.recount(key)
 		}
@@ -167,6 +173,30 @@ func (s *countScan) readZeros(read feature.CountsRead) {
 	}
 	for element := range slices.Chunk(slices.Concat(read.Gone, s.recount), s.kernel.Shape().KeyBytes) {
 		check(element)
+	}
+}
+
+// awaitNew makes readAwaited read a new element of an LRU map.
+func (c *counts) awaitNew(element []byte) {
+	if c.awaitedNew == nil {
+		c.awaitedNew = make(map[string]struct{})
+	}
+	c.awaitedNew[string(element)] = struct{}{}
+}
+
+// readAwaited queues the new elements that a caller waits for, as soon as they get their entries.
+// That caller waits for the lookups that make the entries, but not for another scan.
+func (c *counts) readAwaited(r reconcile.Ready) {
+	if len(c.awaitedNew) == 0 {
+		return
+	}
+	for _, slot := range r.Save {
+		e, known := c.of.State.Store.At(slot)
+		_, awaited := c.awaitedNew[string(e.Key)]
+		if known && awaited && !e.Deleted {
+			delete(c.awaitedNew, string(e.Key))
+			c.sums.Read(e.Key)
+		}
 	}
 }
 

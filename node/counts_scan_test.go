@@ -249,6 +249,23 @@ func TestExchangesKeepTheBudget(t *testing.T) {
 	})
 }
 
+// TestScanPublishesCountsOfNewElement covers an LRU map, whose element needs its entry before its
+// counts. A caller that has waited for the scan must not have to wait for the next one.
+func TestScanPublishesCountsOfNewElement(t *testing.T) {
+	withTimedHosts(t, 2, withDefaults, func(t *testing.T, hosts []timedHost) {
+		nodetest.Pass(100 * time.Millisecond)
+		hosts[0].set(t, timedElements, 0)
+		hosts[0].add(t, timedElements, 7)
+		if _, err := hosts[0].Scan(t.Context(), hosts[0].Config.Maps[0].Name); err != nil {
+			t.Fatal(err)
+		}
+		nodetest.Pass(100 * time.Millisecond)
+		if got := hosts[1].sum(timedElements); got != 7 {
+			t.Errorf("after the scan, the other host has the sum %d, want 7", got)
+		}
+	})
+}
+
 // TestCountersHoldUpNoScan lets more counters change than the budget covers. The same scans must
 // still find other changes soon, and each counter must get its turn.
 func TestCountersHoldUpNoScan(t *testing.T) {

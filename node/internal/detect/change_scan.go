@@ -28,7 +28,7 @@ func (sc *Scanner) scanChanges(ctx context.Context, m *Map, kind reconcile.Chang
 		if m.Kernel == nil || m.Stage != feature.Live {
 			return
 		}
-		counters = r.beginCounting(countingKind{changes: true, budgeted: true, awaited: report != nil})
+		counters = r.beginCounting(feature.CountingScan{Changes: true, Awaited: report != nil}, true)
 		// m.changes stays nil until this scan is complete, so that a partial read is forgotten.
 		changes, m.changes = m.changes, nil
 		recountsAll := counters != nil && counters.All

@@ -30,22 +30,16 @@ type counting struct {
 	work     time.Duration // work is that of all calls of Read so far.
 }
 
-// countingKind describes the scan that feeds the counters.
-type countingKind struct {
-	changes  bool // It is a change scan.
-	budgeted bool // It rests.
-	awaited  bool // A caller waits for all changes.
-}
-
 // beginCounting returns the counting of a scan that begins now. It must run on the event loop.
-func (r *reading) beginCounting(kind countingKind) *counting {
+// budgeted says that the scan rests.
+func (r *reading) beginCounting(kind feature.CountingScan, budgeted bool) *counting {
 	m := r.m
 	sc := r.sc
 	if m.Stage != feature.Live || !m.hasCounters() {
 		return nil
 	}
-	c := &counting{CountHooks: sc.Counting(m.Map, kind.changes), r: r, visit: m.Lease(sc.host.Loop.Visit), budgeted: kind.budgeted, turn: m.turns.Next()}
-	if c.Whole || kind.awaited || !kind.budgeted {
+	c := &counting{CountHooks: sc.Counting(m.Map, kind), r: r, visit: m.Lease(sc.host.Loop.Visit), budgeted: budgeted, turn: m.turns.Next()}
+	if c.Whole || kind.Awaited {
 		c.turn = wholeTurn
 	}
 	return c

@@ -59,7 +59,8 @@ func (sc *Scanner) scan(ctx context.Context, m *Map, kernel hostmap.Map, purpose
 		for _, f := range sc.on.Scanning {
 			features = append(features, f(m.Map))
 		}
-		counters = r.beginCounting(countingKind{budgeted: purpose == scanCompare, awaited: report != nil})
+		rests := purpose == scanCompare
+		counters = r.beginCounting(feature.CountingScan{Awaited: report != nil || !rests}, rests)
 	}); err != nil {
 		return err
 	}

@@ -23,9 +23,8 @@ type Config struct {
 	// is unsettled while its value is uncertain.
 	LookUp   func(...*feature.Map)
 	Imported func(context.Context, *feature.Map) // Imported runs when the first scan of a kernel map has ended.
-	// Counting runs when a scan of a live map with counters begins. changes says that it is a
-	// change scan.
-	Counting func(m *feature.Map, changes bool) feature.CountHooks
+	// Counting runs when a scan of a live map with counters begins.
+	Counting func(*feature.Map, feature.CountingScan) feature.CountHooks
 	// SaveState saves the agent's state. It runs after the first scan that follows a takeover. From
 	// then on a missing element means that a program has deleted it, which the next run must know.
 	SaveState func()

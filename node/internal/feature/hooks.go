@@ -108,6 +108,12 @@ type ScanHooks struct {
 	Done     func()                                  // Done runs on the event loop, unless the scan has failed.
 }
 
+// CountingScan describes a scan that feeds the counters of a map.
+type CountingScan struct {
+	Changes bool // It is a change scan.
+	Awaited bool // A caller waits until all that programs have counted so far is published.
+}
+
 // CountHooks connect one scan of a map with the feature that keeps its counters. The functions run
 // on the event loop, as in loop.Loop.Visit: they save and send their counts themselves.
 type CountHooks struct {
