@@ -304,6 +304,33 @@ func TestCountersHoldUpNoScan(t *testing.T) {
 	})
 }
 
+// TestScansRegainTheirBeat lets one scan overrun in a map whose counters take most of the budget.
+func TestScansRegainTheirBeat(t *testing.T) {
+	withTimedHosts(t, 1, withDefaults, func(t *testing.T, hosts []timedHost) {
+		h := hosts[0]
+		h.meter.exchangeTime.Store(int64(19 * time.Millisecond))
+		next := 0
+		countFor := func(seconds int) {
+			for range 6 * seconds {
+				h.add(t, next%timedElements, 1)
+				next++
+				nodetest.Pass(time.Second / 6)
+			}
+		}
+		for delay := 100 * time.Millisecond; delay <= 300*time.Millisecond; delay += 25 * time.Millisecond {
+			h.meter.scanTime.Store(int64(delay))
+			countFor(1)
+			h.meter.scanTime.Store(0)
+			countFor(10)
+			h.meter.scans.Store(0)
+			countFor(20)
+			if scans := h.meter.scans.Load(); scans < 18 {
+				t.Errorf("after a scan of %v, the map has had %d scans in 20 s", delay, scans)
+			}
+		}
+	})
+}
+
 func TestLateCountsAreShown(t *testing.T) {
 	withTimedHosts(t, 1, withDefaults, func(t *testing.T, hosts []timedHost) {
 		h := hosts[0]

@@ -23,6 +23,7 @@ type Map struct {
 	running      bool     // A regular or extra scan is running.
 	wanted       bool     // Scanner.Start was called since the latest regular scan ended.
 	recovering   bool     // The running scan makes up for lost records: Lost was set when it began.
+	offBeat      bool     // The latest scan was overdue when its predecessor ended, and began at once.
 	reconfigured bool     // A reload has come since the latest regular scan began.
 	requested    *Request // requested is the Request that waits for the next scan, or nil.
 

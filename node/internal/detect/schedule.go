@@ -17,9 +17,9 @@ func (sc *Scanner) StartDue(ctx context.Context) {
 	for _, m := range sc.maps {
 		switch {
 		case !m.mayStart():
-		case m.requested != nil || m.Lost || m.outdated(now):
+		case m.requested != nil || m.Lost || m.outdated(m.dueBy(now)):
 			sc.start(ctx, m)
-		case sc.extraDue(m, now):
+		case sc.extraDue(m, m.dueBy(now)):
 			sc.startExtra(ctx, m)
 		}
 	}
@@ -55,6 +55,7 @@ func (m *Map) mayStart() bool {
 // startExtra starts an extra scan.
 func (sc *Scanner) startExtra(ctx context.Context, m *Map) {
 	m.running = true
+	m.offBeat = false
 	kind := sc.extraScan(m)
 	sc.host.Loop.Go(func() {
 		err := sc.scanChanges(ctx, m, kind, nil) // The next regular scan reports an unreadable map.
@@ -66,6 +67,11 @@ func (sc *Scanner) startExtra(ctx context.Context, m *Map) {
 			isAskedFor := m.wanted || m.requested != nil
 			if isAskedFor || m.Lost || m.outdated(sc.host.Now()) {
 				sc.start(ctx, m)
+			}
+			countsWait := err == nil && m.mayStart() && m.hasCounters()
+			if countsWait && sc.extraDue(m, sc.host.Now()) {
+				sc.startExtra(ctx, m)
+				m.offBeat = true
 			}
 		})
 	})
@@ -94,6 +100,7 @@ func (sc *Scanner) start(ctx context.Context, m *Map) {
 	full := purpose == scanRequested || sc.needsFullScan(m, request != nil, now)
 	kind := reconcile.ChangeScan{Horizon: m.fullEvery()}
 	m.reconfigured = false
+	m.offBeat = false
 	sc.host.Loop.Go(func() {
 		var err error
 		if full {
@@ -123,8 +130,10 @@ func (sc *Scanner) start(ctx context.Context, m *Map) {
 			} else {
 				m.Lost = true
 			}
-			if m.requested != nil || m.outdated(sc.host.Now()) {
+			hasOverrun := m.outdated(sc.host.Now())
+			if m.requested != nil || hasOverrun {
 				sc.start(ctx, m)
+				m.offBeat = hasOverrun
 			}
 		})
 		request.end(err)
