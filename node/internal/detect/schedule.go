@@ -68,13 +68,20 @@ func (sc *Scanner) startExtra(ctx context.Context, m *Map) {
 			if isAskedFor || m.Lost || m.outdated(sc.host.Now()) {
 				sc.start(ctx, m)
 			}
-			countsWait := err == nil && m.mayStart() && m.hasCounters()
-			if countsWait && sc.extraDue(m, sc.host.Now()) {
-				sc.startExtra(ctx, m)
-				m.offBeat = true
+			if err == nil {
+				sc.startOverdueCounts(ctx, m)
 			}
 		})
 	})
+}
+
+// startOverdueCounts starts an extra scan of a map with counters, if the scan that has just ended
+// has made it miss its beat.
+func (sc *Scanner) startOverdueCounts(ctx context.Context, m *Map) {
+	if m.mayStart() && m.hasCounters() && sc.extraDue(m, sc.host.Now()) {
+		sc.startExtra(ctx, m)
+		m.offBeat = true
+	}
 }
 
 // start starts a regular or requested scan of a live map, unless a scan is running.
@@ -134,6 +141,9 @@ func (sc *Scanner) start(ctx context.Context, m *Map) {
 			if m.requested != nil || hasOverrun {
 				sc.start(ctx, m)
 				m.offBeat = hasOverrun
+			}
+			if err == nil {
+				sc.startOverdueCounts(ctx, m)
 			}
 		})
 		request.end(err)
