@@ -1,4 +1,4 @@
-package parsecache_test
+package cluster
 
 import (
 	"runtime"
