@@ -20,8 +20,9 @@ import (
 // store, counts.store, has no kernel map, and the other members replicate it like a map of its own. Users do not see it: the
 // counters in their elements hold the sums over all hosts.
 //
-// Translated.Exchange writes these sums to the kernel map, and reads what this host's programs have added. It runs in the
-// iteration in which another member's counts arrive, and in the scan that finds an element's counters changed (counts_scan.go).
+// Translated.Exchange writes these sums to the kernel map, and reads what this host's programs have
+// added. It runs in the iteration in which another member's counts arrive, and in the scan that
+// finds an element's counters changed (counts_scan.go).
 
 // exchangeLimit is the number of elements whose counters one call of Translated.Exchange handles.
 const exchangeLimit = 4096

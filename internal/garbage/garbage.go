@@ -15,20 +15,22 @@ const (
 	// garbagePerScanned times that much garbage, clamped between minGarbageBytes and garbageBytes.
 	garbagePerScanned             = 4
 	minGarbageBytes, garbageBytes = 8 << 20, 32 << 20
-	// A heap with many pointers, as counters have, gets more: one byte for each scannedPerGarbage bytes. Collections would
-	// otherwise cost more than the work that makes the garbage.
+	// A heap with many pointers, as counters have, gets more: one byte for each scannedPerGarbage
+	// bytes. Collections would otherwise cost more than the work that makes the garbage.
 	scannedPerGarbage = 2
 	// These constants bound GOGC. A small heap may double, as is usual in Go, and a large heap may grow by at least 5%.
 	maxGarbagePercent, minGarbagePercent = 100, 5
-	// A start parses the kernel's types and meets all members, which makes much garbage beside a tiny heap. So startPercent
-	// replaces maxGarbagePercent for startPeriod. It does not stay, because an idle agent would keep the memory.
+	// A start parses the kernel's types and meets all members, which makes much garbage beside a tiny
+	// heap. So startPercent replaces maxGarbagePercent for startPeriod. It does not stay, because an
+	// idle agent would keep the memory.
 	startPercent = 400
 	startPeriod  = time.Minute
 )
 
-// Limit adjusts GOGC to bound the amount of garbage, until ctx is done. By default, Go lets garbage grow to the size of the
-// live heap. But the stores of a Node have no pointers, so a collection costs the same for any number of entries. Collecting
-// more often saves memory, and reuses the same pages sooner. Only in the first minute may a small heap grow further than usual.
+// Limit adjusts GOGC to bound the amount of garbage, until ctx is done. By default, Go lets garbage
+// grow to the size of the live heap. But the stores of a Node have no pointers, so a collection
+// costs the same for any number of entries. Collecting more often saves memory, and reuses the same
+// pages sooner. Only in the first minute may a small heap grow further than usual.
 //
 // Limit does nothing if the environment sets GOGC.
 func Limit(ctx context.Context) {

@@ -57,7 +57,8 @@ func (m *Translated) partsOf(watched mapwatch.Shape) diff.Parts {
 	if m.keptShowsUse {
 		return parts
 	}
-	// The state lacks a local field even where its condition fails, and its bytes are replicated.
+	// Where the condition of a local field fails, its bytes are replicated. The state never has
+	// them, so a comparison of the state alone would miss their changes.
 	parts.StateOnly = !m.HasTimes() && !fields.LocalDepends()
 	local := schema.LocalBits(fields)
 	switch {

@@ -1,3 +1,5 @@
+// Package cluster tests package parsecache in running Nodes. Beside the tests inside that package,
+// these tests would make Go compile package node once more.
 package cluster
 
 import (
