@@ -324,7 +324,7 @@ func TestScansRegainTheirBeat(t *testing.T) {
 			countFor(10)
 			h.meter.scans.Store(0)
 			countFor(20)
-			if scans := h.meter.scans.Load(); scans < 18 {
+			if scans := h.meter.scans.Load(); scans < 19 {
 				t.Errorf("after a scan of %v, the map has had %d scans in 20 s", delay, scans)
 			}
 		}

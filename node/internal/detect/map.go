@@ -23,7 +23,6 @@ type Map struct {
 	running      bool     // A regular or extra scan is running.
 	wanted       bool     // Scanner.Start was called since the latest regular scan ended.
 	recovering   bool     // The running scan makes up for lost records: Lost was set when it began.
-	offBeat      bool     // The latest scan was overdue when its predecessor ended, and began at once.
 	reconfigured bool     // A reload has come since the latest regular scan began.
 	requested    *Request // requested is the Request that waits for the next scan, or nil.
 
@@ -32,6 +31,9 @@ type Map struct {
 	fullFrom    int64 // The latest complete full scan began at this time.
 	changesFrom int64 // The latest change scan, or else the first scan, began at this time.
 	awaited     int64 // A feature waits for a scan that begins after this time, see Scanner.Hurry.
+
+	missedBeat int64 // The latest beat during the running scan came at this time. It is 0 if none came.
+	lag        int64 // The latest scan began this many nanoseconds after the beat at which it was due.
 
 	took      int64     // The latest complete scan took this many nanoseconds, including its rests.
 	work      workTimes // The latest scans, other than extra ones, took this long without their rests.

@@ -38,16 +38,6 @@ func (m *Map) outdated(now int64) bool {
 	return elapsed(m.scanBegan, now, interval)
 }
 
-// dueBy returns the time up to which a beat of the Node's timer starts the scans that are due. After a
-// scan that began between two beats, the nearest beat counts. A longer pause would pile up changes,
-// which make the next scan overrun, too.
-func (m *Map) dueBy(beat int64) int64 {
-	if m.offBeat {
-		return beat + int64(min(m.ScansEvery(), feature.Tick)/2)
-	}
-	return beat
-}
-
 // extraDue reports whether an extra scan is due. If the operator has set the interval of scans, only
 // a map with fields gets extra scans.
 func (sc *Scanner) extraDue(m *Map, now int64) bool {

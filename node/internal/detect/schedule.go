@@ -11,17 +11,45 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// StartDue starts the scans that are due.
+// StartDue starts the scans that are due. The Node calls it at each beat of its timer.
 func (sc *Scanner) StartDue(ctx context.Context) {
 	now := sc.host.Now()
 	for _, m := range sc.maps {
-		switch {
-		case !m.mayStart():
-		case m.requested != nil || m.Lost || m.outdated(m.dueBy(now)):
-			sc.start(ctx, m)
-		case sc.extraDue(m, m.dueBy(now)):
-			sc.startExtra(ctx, m)
+		if m.running {
+			m.missedBeat = now
+		} else {
+			sc.startAtBeat(ctx, m, now)
 		}
+	}
+}
+
+// startAtBeat starts the scan that a map has due at a beat, which may have passed. The next scan is
+// timed from that beat. Otherwise a late scan would make its successor skip a beat, and the changes
+// that pile up meanwhile would make that one late, too.
+func (sc *Scanner) startAtBeat(ctx context.Context, m *Map, beat int64) {
+	switch {
+	case !m.mayStart():
+		return
+	case m.requested != nil || m.Lost || m.outdated(beat+m.lag):
+		sc.start(ctx, m)
+	case sc.extraDue(m, beat+m.lag):
+		sc.startExtra(ctx, m)
+	default:
+		return
+	}
+	m.lag = sc.host.Now() - beat
+}
+
+// startNext starts the scan that has waited for the end of the previous one, if there is one.
+func (sc *Scanner) startNext(ctx context.Context, m *Map) {
+	beat := m.missedBeat
+	m.missedBeat = 0
+	isHurried := m.awaited > m.scanBegan && m.outdated(sc.host.Now())
+	switch {
+	case m.wanted, m.requested != nil, isHurried:
+		sc.start(ctx, m)
+	case beat != 0:
+		sc.startAtBeat(ctx, m, beat)
 	}
 }
 
@@ -55,7 +83,6 @@ func (m *Map) mayStart() bool {
 // startExtra starts an extra scan.
 func (sc *Scanner) startExtra(ctx context.Context, m *Map) {
 	m.running = true
-	m.offBeat = false
 	kind := sc.extraScan(m)
 	sc.host.Loop.Go(func() {
 		err := sc.scanChanges(ctx, m, kind, nil) // The next regular scan reports an unreadable map.
@@ -64,24 +91,12 @@ func (sc *Scanner) startExtra(ctx context.Context, m *Map) {
 			if err == nil {
 				m.LastScan = sc.Time()
 			}
-			isAskedFor := m.wanted || m.requested != nil
-			if isAskedFor || m.Lost || m.outdated(sc.host.Now()) {
-				sc.start(ctx, m)
+			if m.Lost {
+				m.wanted = true
 			}
-			if err == nil {
-				sc.startOverdueCounts(ctx, m)
-			}
+			sc.startNext(ctx, m)
 		})
 	})
-}
-
-// startOverdueCounts starts an extra scan of a map with counters, if the scan that has just ended
-// has made it miss its beat.
-func (sc *Scanner) startOverdueCounts(ctx context.Context, m *Map) {
-	if m.mayStart() && m.hasCounters() && sc.extraDue(m, sc.host.Now()) {
-		sc.startExtra(ctx, m)
-		m.offBeat = true
-	}
 }
 
 // start starts a regular or requested scan of a live map, unless a scan is running.
@@ -107,7 +122,7 @@ func (sc *Scanner) start(ctx context.Context, m *Map) {
 	full := purpose == scanRequested || sc.needsFullScan(m, request != nil, now)
 	kind := reconcile.ChangeScan{Horizon: m.fullEvery()}
 	m.reconfigured = false
-	m.offBeat = false
+	m.lag = 0
 	sc.host.Loop.Go(func() {
 		var err error
 		if full {
@@ -137,14 +152,7 @@ func (sc *Scanner) start(ctx context.Context, m *Map) {
 			} else {
 				m.Lost = true
 			}
-			hasOverrun := m.outdated(sc.host.Now())
-			if m.requested != nil || hasOverrun {
-				sc.start(ctx, m)
-				m.offBeat = hasOverrun
-			}
-			if err == nil {
-				sc.startOverdueCounts(ctx, m)
-			}
+			sc.startNext(ctx, m)
 		})
 		request.end(err)
 		for _, work := range later {
