@@ -242,7 +242,9 @@ func (o row) values() string { return cmp.Or(o.value, strings.Join(o.choices, "|
 
 // set reports whether the option has a value.
 func (o row) set() bool {
-	return o.text != nil && *o.text != "" || o.duration != nil && *o.duration != 0
+	hasText := o.text != nil && *o.text != ""
+	hasDuration := o.duration != nil && *o.duration != 0
+	return hasText || hasDuration
 }
 
 // Option describes an option of a map.

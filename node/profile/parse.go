@@ -89,7 +89,8 @@ func (p Profile) checkServices(s Services) error {
 	if len(s.Maps) == 0 && s.AddressBytes == 0 {
 		return nil
 	}
-	if len(s.Maps) == 0 || s.AddressBytes != 4 && s.AddressBytes != 16 {
+	isIP := s.AddressBytes == 4 || s.AddressBytes == 16
+	if len(s.Maps) == 0 || !isIP {
 		return errors.New("want the maps of connections and an address of 4 or 16 bytes, such as {maps: [flows], address_bytes: 4}")
 	}
 	for _, name := range s.Maps {
