@@ -4,12 +4,12 @@ package gossip
 
 import (
 	"crypto/rand"
-	"encoding/binary"
 	"io"
 	"log/slog"
 	"net"
 	"net/netip"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -20,7 +20,6 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/internal/swim"
 	"github.com/mapgossip/mapgossip/gossip/internal/worker"
 	"github.com/mapgossip/mapgossip/gossip/wire"
-	"github.com/vmihailenco/msgpack/v5"
 )
 
 // crowd surrounds one real agent with thousands of members on loopback. A Cluster for each member
@@ -33,13 +32,7 @@ type crowd struct {
 	neighbours   []*agent
 	extras       []*extra
 	predecessors []*extra // predecessors are the stubs before the agent on the rumor ring. They send it the changes of all stubs.
-}
-
-// extra is a stub member that only answers probes. The crowd generates its summaries, watermarks
-// and changes.
-type extra struct {
-	wire.Meta
-	conn *net.UDPConn
+	stubs        sync.Map // stubs has each *extra under its name in memberlist.
 }
 
 const (
@@ -111,11 +104,12 @@ func (c *crowd) startExtra(meta wire.Meta, addr netip.AddrPort) *extra {
 	}
 	e := &extra{Meta: meta, conn: conn}
 	c.extras = append(c.extras, e)
-	go e.answerProbes()
+	c.stubs.Store(e.Name(), e)
+	go c.serve(e)
 	for _, m := range c.real {
 		m.receiver.listPackets <- &memberlist.Packet{Buf: append(label(), aliveMessage(meta, addr.Addr().AsSlice(), extraPort)...), From: conn.LocalAddr()}
 	}
-	if len(c.extras)%100 == 0 { // Stubs cannot refute a suspicion, so the real members must not be overloaded.
+	if len(c.extras)%100 == 0 { // An overloaded member would drop announcements.
 		c.awaitExtras()
 	}
 	return e
@@ -133,32 +127,6 @@ func (c *crowd) announce(node string) {
 	p := c.real[0].latestPeer(node)
 	for _, m := range c.real[1:] {
 		m.receiver.listPackets <- &memberlist.Packet{Buf: append(label(), aliveMessage(p.Meta, p.node.Addr, realPort)...), From: c.extras[0].conn.LocalAddr()}
-	}
-}
-
-func (e *extra) answerProbes() {
-	const checksumBytes = 5
-	packet := make([]byte, 1500)
-	for {
-		n, from, err := e.conn.ReadFromUDPAddrPort(packet)
-		if err != nil {
-			return
-		}
-		message := packet[len(label()):n]
-		if message[0] == mlCRC {
-			message = message[checksumBytes:]
-		}
-		if message[0] == mlCompound { // The ping is the first part, behind the lengths of all parts.
-			message = message[2+2*int(message[1]):]
-		}
-		var ping struct{ SeqNo uint32 }
-		if message[0] == mlPing && msgpack.Unmarshal(message[1:], &ping) == nil {
-			ack := struct {
-				SeqNo   uint32
-				Payload []byte
-			}{ping.SeqNo, binary.BigEndian.AppendUint64(nil, uint64(time.Now().UnixNano()))}
-			_, _ = e.conn.WriteToUDPAddrPort(append(label(), memberMessage(mlAck, ack)...), from) // A lost ack is a failed probe.
-		}
 	}
 }
 

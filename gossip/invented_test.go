@@ -39,7 +39,12 @@ func memberMessage(kind byte, body any) []byte {
 
 // aliveMessage encodes memberlist's message that a member is alive.
 func aliveMessage(m wire.Meta, addr []byte, port int) []byte {
-	return memberMessage(mlAlive, map[string]any{"Incarnation": uint32(1), "Node": m.Name(), "Addr": addr, "Port": port,
+	return aliveMessageOf(1, m, addr, port)
+}
+
+// aliveMessageOf is aliveMessage with an incarnation. It refutes the claims about lower ones.
+func aliveMessageOf(incarnation uint32, m wire.Meta, addr []byte, port int) []byte {
+	return memberMessage(mlAlive, map[string]any{"Incarnation": incarnation, "Node": m.Name(), "Addr": addr, "Port": port,
 		"Meta": m.Encode(), "Vsn": []byte{1, 5, swim.Protocol, wire.Protocol, wire.Protocol, wire.Protocol}})
 }
 
