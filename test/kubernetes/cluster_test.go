@@ -26,7 +26,7 @@ import (
 )
 
 // previousRelease is the commit of the release from which pods.sh upgrades.
-const previousRelease = "8827b2b6"
+const previousRelease = "f440f127"
 
 // TestCluster follows deploy/kubernetes/README.md on a real API server, with the cluster's DNS and a pod network, and
 // with a kubelet and containerd for each node, in namespaces of this machine. Each script of testdata gets a new
