@@ -101,7 +101,7 @@ func (s *countScan) differs(chunk *scan.Chunk, i int, key []byte) bool {
 		return false
 	}
 	// The next change scan passes the element again once its entry has changed or was written.
-	return !s.c.awaitsDelete(key) && !s.c.sums.AwaitsEntry(key, &s.how)
+	return !s.c.sums.AwaitsEntry(key, &s.how)
 }
 
 // read exchanges those elements of a chunk whose counters differ from their sums.
@@ -198,21 +198,4 @@ func (c *counts) readAwaited(r reconcile.Ready) {
 			c.sums.Read(e.Key)
 		}
 	}
-}
-
-// awaitsDelete reports whether the agent is about to delete an element, unless a last lookup shows a
-// use. Lowering the counters meanwhile would look like one.
-func (c *counts) awaitsDelete(element []byte) bool {
-	state := c.of.State
-	if _, tombstones := state.Store.Len(); tombstones == 0 { // The search is slow in a large store.
-		return false
-	}
-	slot, known := state.Store.Find(element)
-	neverDeletes := c.of.Direction == DirectionSend || c.of.Shape.IsArray()
-	if !known || neverDeletes || state.HasOwners() {
-		return false
-	}
-	e, _ := state.Store.At(slot)
-	pending, _ := state.Backlog.Lacks(slot)
-	return e.Deleted && pending
 }

@@ -76,6 +76,13 @@ func (how *Counting) IsUnseenDelete(element []byte) bool {
 	return !e.Deleted && !m.keys.waits(slot)
 }
 
+// awaitsDelete reports whether the agent is about to delete an element, unless a last lookup shows a
+// use. A change of the counters meanwhile would look like one.
+func (how *Counting) awaitsDelete(element string) bool {
+	u := how.Elements.Unsettled.keys[element]
+	return u != nil && u.onlyAwaitsDelete()
+}
+
 // Read queues an element (see Due) whose counters programs have changed, so that Exchanged publishes
 // this host's share. Call it only now and then, or a busy counter is sent all the time.
 func (c *Counts) Read(element []byte) {
@@ -91,8 +98,8 @@ func (c *Counts) Touch(element []byte) {
 	}
 }
 
-// ReadDeferred is Read for the elements whose numbers Exchanged could not judge yet. Call it now
-// and then.
+// ReadDeferred is Read for the elements whose numbers Exchanged could not judge yet, or that Due
+// has left alone. Call it now and then.
 func (c *Counts) ReadDeferred() {
 	for element := range c.deferred {
 		c.Read([]byte(element))
@@ -120,11 +127,16 @@ func (c *Counts) Due(limit int, how *Counting) (ops []mapwatch.TallyOp) {
 		ops, c.retries = c.retries, nil
 		return ops
 	}
-	n := min(limit, len(c.due))
+	n := 0
 	ops = c.ops[:0]
-	for _, element := range c.due[:n] {
+	for ; n < len(c.due) && len(ops) < limit; n++ {
+		element := c.due[n]
 		c.sums[element].due = false
-		ops = append(ops, c.operation([]byte(element), how))
+		if how.awaitsDelete(element) {
+			c.deferred[element] = struct{}{}
+		} else {
+			ops = append(ops, c.operation([]byte(element), how))
+		}
 	}
 	c.ops = ops
 	switch {
