@@ -130,7 +130,9 @@ func (h *health) missing(b *binding) gossip.Missing {
 		return gossip.Missing{} // The kernel map holds only what this host's programs write.
 	}
 	o := b.survey.Obstacles(b.State)
-	m := gossip.Missing{Unresolved: o.Excused.Entries, Waiting: o.Blocked.Entries + b.State.Backlog.Refused() + len(b.futures) + b.State.Conns.Preexisting.Disputes() + b.State.Conns.Stale.Withheld()}
+	unwritten := o.Blocked.Entries + b.State.Backlog.Refused() + b.State.Conns.Stale.Withheld()
+	unmerged := len(b.futures) + b.State.Conns.Preexisting.Disputes() + b.State.FirstRead.Disputes()
+	m := gossip.Missing{Unresolved: o.Excused.Entries, Waiting: unwritten + unmerged}
 	// On standby, the entries beyond an LRU map's capacity count as missing, because a takeover
 	// would evict them.
 	if recent, excess := b.State.LRU.Cache.Missing(); b.State.Standby.On() {

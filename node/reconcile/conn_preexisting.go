@@ -216,7 +216,8 @@ func (f *Preexisting) contests(slot crdt.Slot, cur, e crdt.Entry, from string, j
 	if !anyPreexisting || e.Compare(cur) <= 0 || f.disputes[slot].phase == lost {
 		return false
 	}
-	if m.FirstRead.ignores(cur, e, from) {
+	if m.FirstRead.isWrongGuess(cur, e, from) {
+		m.FirstRead.dispute(slot)
 		return true
 	}
 	here := f.defends(slot, cur)

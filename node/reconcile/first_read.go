@@ -48,6 +48,8 @@ type FirstRead struct {
 	isolated bool             // See Isolated.
 	pending  []crdt.Timestamp // This member's entries with these pre-existing times are new keys.
 	next     crdt.Slot        // StampNew continues at this slot.
+	disputed slotSet          // Other members take these new keys for deleted.
+	disputes int              // disputes is the size of disputed.
 }
 
 // Outcome is what the first read of a kernel map has done.
@@ -189,11 +191,23 @@ func (f *FirstRead) isNew(e crdt.Entry) bool {
 	return e.Version.Member == f.m.member && !e.Deleted && slices.Contains(f.pending, e.Version.Time)
 }
 
-// ignores reports whether e is another member's guess that the new key cur was deleted.
-func (f *FirstRead) ignores(cur, e crdt.Entry, from string) bool {
+// isWrongGuess reports whether e is another member's guess that the new key cur was deleted.
+func (f *FirstRead) isWrongGuess(cur, e crdt.Entry, from string) bool {
 	isGuess := e.Deleted && e.Version == cur.Version && from != ""
 	return isGuess && f.isNew(cur)
 }
+
+// dispute notes that a wrong guess about the key in a slot was ignored.
+func (f *FirstRead) dispute(slot crdt.Slot) {
+	if !f.disputed.has(slot) {
+		f.disputed.add(slot)
+		f.disputes++
+	}
+}
+
+// Disputes returns how many new keys other members have rejected. Until those are stamped, a complete
+// exchange does not make the stores equal.
+func (f *FirstRead) Disputes() int { return f.disputes }
 
 // Open reports whether Conclude or StampNew has work to do.
 func (f *FirstRead) Open() bool { return len(f.read)+len(f.pending) > 0 }
@@ -273,4 +287,6 @@ func (f *FirstRead) StampNew(wall, now int64) {
 	}
 	f.pending = nil
 	f.next = 0
+	f.disputed = nil
+	f.disputes = 0
 }
