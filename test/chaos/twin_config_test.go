@@ -78,8 +78,11 @@ const (
 	shortTimeout
 	longTimeout
 	noMap
-	mistakes
+	listWithOwners // never drawn: the maps without a timeout get the options of connections
 )
+
+// The stories draw only mistakes below this number.
+const mistakes = listWithOwners
 
 // falsify makes a mistake in a configuration, at a place that the dice choose. Only a configuration
 // that the agent accepts can do harm, so falsify tries other places until it has one. If there is
@@ -140,6 +143,13 @@ func (what mistake) make(all []node.MapConfig, program *twin, dice *rand.Rand) [
 				if all[i].Timer != 0 && dice.IntN(2) == 0 {
 					all[i].Timer = timeout
 				}
+			}
+		}
+	case listWithOwners:
+		for i := range all {
+			if all[i].IdleTimeout == 0 {
+				all[i].Deletes = node.DeletesNewest
+				all[i].Refresh = twinTimeout / 2
 			}
 		}
 	case noMap:
