@@ -27,10 +27,11 @@ func TestOwnerDeletesCountedConnection(t *testing.T) {
 	}
 }
 
-func deleteMovedConnection(t *testing.T, mode mapwatch.Mode, mapType string, staysInUse bool) {
+// movedConnection starts hosts that have had the packets of one connection in turn. The last one
+// owns it.
+func movedConnection(t *testing.T, number int, mode mapwatch.Mode, mapType string) (hosts quotaHosts) {
 	r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
-	var hosts quotaHosts
-	for i := range 2 {
+	for i := range number {
 		l := prepareCounting(r, i, mapType)
 		shape := l.Map.Shape()
 		shape.EvictsFrom = shape.MaxEntries // Otherwise a scan takes the delete for an eviction.
@@ -42,39 +43,57 @@ func deleteMovedConnection(t *testing.T, mode mapwatch.Mode, mapType string, sta
 		l.Up()
 		hosts = append(hosts, l)
 	}
-	packet := func(l *nodetest.Host) {
+	nodetest.Pass(5 * time.Second)
+	value := slices.Repeat(counted(0, 0, 1), max(hosts[0].Map.Shape().CPUs, 1))
+	if err := hosts[0].Map.Write(countedKey(client), value, 0); err != nil {
+		t.Fatal(err)
+	}
+	for _, l := range hosts {
+		countEachSecond(t, l, 12)
+	}
+	nodetest.Pass(4 * time.Second)
+	return hosts
+}
+
+func countEachSecond(t *testing.T, l *nodetest.Host, seconds int) {
+	for range seconds {
 		count(t, l, client)
 		nodetest.Pass(time.Second)
 	}
-	old, owner := hosts[0], hosts[1]
-	nodetest.Pass(5 * time.Second)
-	value := slices.Repeat(counted(0, 0, 1), max(old.Map.Shape().CPUs, 1))
-	if err := old.Map.Write(countedKey(client), value, 0); err != nil {
-		t.Fatal(err)
-	}
-	for range 10 {
-		packet(old)
-	}
-	for range 12 {
-		packet(owner)
-	}
-	nodetest.Pass(4 * time.Second)
+}
 
-	deleteQuota(t, owner)
-	for range 20 {
-		if staysInUse {
-			packet(old)
-		} else {
-			nodetest.Pass(time.Second)
-		}
-	}
-	nodetest.Pass(5 * time.Second)
+func (hosts quotaHosts) wantConnection(t *testing.T, want bool) {
+	t.Helper()
+	nodetest.Pass(25 * time.Second)
 	for _, l := range hosts {
-		if _, there := l.Map.Get(countedKey(client)); there != staysInUse {
-			t.Errorf("%s has the connection: %t, want %t", l.Config.Node, there, staysInUse)
+		if _, there := l.Map.Get(countedKey(client)); there != want {
+			t.Fatalf("%s has the connection: %t, want %t", l.Config.Node, there, want)
 		}
 	}
+}
+
+func deleteMovedConnection(t *testing.T, mode mapwatch.Mode, mapType string, staysInUse bool) {
+	hosts := movedConnection(t, 2, mode, mapType)
+	old, owner := hosts[0], hosts[1]
+	deleteQuota(t, owner)
+	if staysInUse {
+		countEachSecond(t, old, 20)
+	}
+	hosts.wantConnection(t, staysInUse)
 	if staysInUse && !slices.Equal(readCounted(old, client)[:8], readCounted(owner, client)[:8]) {
 		t.Errorf("the hosts have the values %x and %x, whose counters differ", readCounted(old, client), readCounted(owner, client))
 	}
+}
+
+// TestEndOfShareOvertakesNoDelete lets the owner's delete reach one former owner before the other.
+func TestEndOfShareOvertakesNoDelete(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		hosts := movedConnection(t, 3, mapwatch.ModeFexit, mapwatch.TypeHash)
+		far, owner := hosts[0], hosts[2]
+		owner.Rig.Net.Cut(owner.Addr, far.Addr)
+		deleteQuota(t, owner)
+		nodetest.Pass(100 * time.Millisecond)
+		owner.Rig.Net.Heal()
+		hosts.wantConnection(t, false)
+	})
 }

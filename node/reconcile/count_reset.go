@@ -175,9 +175,13 @@ func (c *Counts) Deleted(tombstone crdt.Entry, how *Counting, wall int64) {
 	if !how.Windows && !how.Elements.HasOwners() && isDelete {
 		c.resetByDelete(tombstone.Key, tombstone.Version)
 	}
-	// If a share's tombstone overtook that of an expired element, the falling counter would look
-	// like a use on other hosts.
-	c.end(tombstone.Key, isDelete || how.Elements.HasOwners())
+	// If a share's tombstone overtook that of an expired element or of a connection, the falling
+	// counter would look like a use on other hosts. Only the owner sends its own, after its delete.
+	sendOwn := isDelete
+	if how.Elements.HasOwners() {
+		sendOwn = tombstone.Version.Member == c.Map.member
+	}
+	c.end(tombstone.Key, sendOwn)
 }
 
 // resetByDelete begins the next generation of an element. deleted is the version of the element's
