@@ -103,7 +103,7 @@ func (c *chaosRun) honest() error {
 			if other.agent != nil {
 				lasts = min(lasts, time.Since(other.agent.began))
 			}
-			if lasts <= max(c.sync, 3*time.Second)+chaosTold {
+			if lasts <= c.proofAge()+chaosTold {
 				continue
 			}
 			ctx, cancel := soon()
@@ -115,6 +115,13 @@ func (c *chaosRun) honest() error {
 		}
 	}
 	return nil
+}
+
+// proofAge returns within which time the manual promises that a member reports a difference: one sync
+// interval, but at least 3 s, for each 16 members.
+func (c *chaosRun) proofAge() time.Duration {
+	rounds := (len(c.hosts) + 15) / 16
+	return time.Duration(rounds) * max(c.sync, 3*time.Second)
 }
 
 // stands reports whether the host's agent stalls now and then, or has not had the time to
