@@ -51,9 +51,17 @@ type Host struct {
 func (h *Host) Late(limit time.Duration) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	return h.typicalLocked() > limit
+}
+
+// typicalLocked returns the typical delay of all members, or 0 if answers by packet have ceased. The
+// old delays would otherwise excuse each new member's silence indefinitely.
+func (h *Host) typicalLocked() time.Duration {
 	delay := h.delays.typical()
-	silent := !h.waiting.IsZero() && time.Since(h.waiting) >= patienceFor(delay)
-	return delay > limit && !silent
+	if !h.waiting.IsZero() && time.Since(h.waiting) >= patienceFor(delay) {
+		return 0
+	}
+	return delay
 }
 
 // Member tracks the queries by packet to one other member.
@@ -71,7 +79,7 @@ func (h *Host) NewMember() *Member { return &Member{host: h} }
 // patienceLocked follows the peak delay, because the delays of an overloaded host vary widely.
 func (m *Member) patienceLocked() time.Duration {
 	if len(m.delays) == 0 {
-		return patienceFor(m.host.delays.typical())
+		return patienceFor(m.host.typicalLocked())
 	}
 	return patienceFor(slices.Max(m.delays))
 }
@@ -91,13 +99,13 @@ func (m *Member) waitingLocked() *Query {
 func (m *Member) Late(limit time.Duration) bool {
 	m.host.mu.Lock()
 	defer m.host.mu.Unlock()
-	recent := m.delays
-	if len(recent) == 0 {
-		recent = m.host.delays
+	delay := m.delays.typical()
+	if len(m.delays) == 0 {
+		delay = m.host.typicalLocked()
 	}
 	oldest := m.waitingLocked()
 	silent := oldest != nil && time.Since(oldest.sent) >= m.patienceLocked()
-	return recent.typical() > limit && !silent
+	return delay > limit && !silent
 }
 
 // Query is one query by packet.

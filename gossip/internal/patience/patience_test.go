@@ -105,3 +105,23 @@ func TestNewMemberGetsTheHostsPatience(t *testing.T) {
 		wantPatience(t, slow, leastPatience)
 	})
 }
+
+// A member that is declared dead and joins again is a new Member, which has no delays of its own.
+func TestSilenceEndsTheHostsLateness(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const delay, limit = 5 * time.Second, time.Second
+		var host Host
+		m := host.NewMember()
+		m.Expect(1)
+		time.Sleep(delay)
+		m.Answered(1, true)
+		if !host.NewMember().Late(limit) {
+			t.Error("a new member of an overloaded host is not late")
+		}
+		m.Expect(2)
+		time.Sleep(mostPatience)
+		if host.NewMember().Late(limit) {
+			t.Error("a new member is late although no packet is answered")
+		}
+	})
+}
