@@ -50,6 +50,7 @@ func TestClonedPair(t *testing.T) {
 		a := w.start("a", addrA, patient(addrA, addrB))
 		<-time.After(time.Second)
 		twin := w.start("a", addrB, patient(addrA, addrB))
+		twin.setLag(time.Minute) // An exchange in the twin's last moment would make the other one ready.
 		if err := <-twin.ran; !errors.Is(err, ErrDuplicateNode) {
 			t.Fatalf("the twin ended with %v", err)
 		}
