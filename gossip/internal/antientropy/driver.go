@@ -23,6 +23,8 @@ const (
 
 var (
 	errYielded = errors.New("the member began a session about the same map")
+	// errWithdrawn ends a session that the other member had given up before its start arrived.
+	errWithdrawn = errors.New("the member has withdrawn its session")
 	// errNotMerged refuses sessions while two clusters merge, because one side might mistake the
 	// other side's entries for deleted ones.
 	errNotMerged = errors.New("one of the two members does not have the new ID of the cluster yet")
@@ -135,6 +137,16 @@ func (d *driver) finish(err error) {
 // open. began is the Config.Boot time of the session's start if this call initiated and completed
 // the session, else 0.
 func (p *Peer) SyncMap(ctx context.Context, m Map) (began int64, err error) {
+	for {
+		began, err = p.joinSession(ctx, m)
+		if !errors.Is(err, errWithdrawn) {
+			return began, err
+		}
+	}
+}
+
+// joinSession is one attempt of SyncMap.
+func (p *Peer) joinSession(ctx context.Context, m Map) (began int64, err error) {
 	if !p.member.Maps.SameCluster() {
 		return 0, errNotMerged
 	}
@@ -177,7 +189,11 @@ func (p *Peer) HandleSession(m wire.SyncMessage) {
 		return
 	}
 	if refusal, ok := m.(wire.SyncRefuse); ok {
-		d.cancel(errors.New("refused: " + refusal.Reason))
+		cause := errors.New("refused: " + refusal.Reason)
+		if d.role == responder {
+			cause = errWithdrawn
+		}
+		d.cancel(cause)
 		return
 	}
 	d.progress()
