@@ -86,14 +86,17 @@ func deleteMovedConnection(t *testing.T, mode mapwatch.Mode, mapType string, sta
 }
 
 // TestEndOfShareOvertakesNoDelete lets the owner's delete reach one former owner before the other.
+// That other host would take a falling counter for a packet.
 func TestEndOfShareOvertakesNoDelete(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		hosts := movedConnection(t, 3, mapwatch.ModeFexit, mapwatch.TypeHash)
 		far, owner := hosts[0], hosts[2]
+		before := quotaOf(far)
 		owner.Rig.Net.Cut(owner.Addr, far.Addr)
 		deleteQuota(t, owner)
 		nodetest.Pass(100 * time.Millisecond)
-		owner.Rig.Net.Heal()
-		hosts.wantConnection(t, false)
+		if got, there := far.Map.Get(countedKey(client)); there && quotaOf(far) != before {
+			t.Errorf("before the delete has arrived, the counter has fallen from %d: %x", before, got)
+		}
 	})
 }
