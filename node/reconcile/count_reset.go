@@ -176,7 +176,8 @@ func (c *Counts) Deleted(tombstone crdt.Entry, how *Counting, wall int64) {
 		c.resetByDelete(tombstone.Key, tombstone.Version)
 	}
 	// If a share's tombstone overtook that of an expired element or of a connection, the falling
-	// counter would look like a use on other hosts. Only the owner sends its own, after its delete.
+	// counter would look like a use on other hosts. So nobody sends it after an expiry, and only
+	// the owner after the end of a connection.
 	sendOwn := isDelete
 	if how.Elements.HasOwners() {
 		sendOwn = tombstone.Version.Member == c.Map.member
