@@ -42,13 +42,14 @@ func withGuest(ctx context.Context, host lab.HostConfig, use func(*lab.Host) err
 	if err := lab.Build(ctx, binary, benchPath); err != nil {
 		return err
 	}
-	if err := lab.Install(ctx, os.Stderr); err != nil {
+	programs := []string{"busybox"}
+	if err := lab.Install(ctx, os.Stderr, programs...); err != nil {
 		return err
 	}
 	host.Name = "guest"
 	l, err := lab.New(ctx, lab.Config{
 		Hosts: []lab.HostConfig{host},
-		Files: map[string]string{"/lab/bench": binary}, Programs: []string{"busybox"},
+		Files: map[string]string{"/lab/bench": binary}, Programs: programs,
 		Mode: lab.Guests,
 	})
 	if err != nil {
