@@ -282,6 +282,13 @@ func (c *Checker) check(p *pathState, m Member) {
 	case <-c.ctx.Done():
 		return
 	}
+	// A path that is cut or repaired during a check can lose the dial and pass a ping. So TCP alone
+	// is blamed only if a dial fails between two answered pings.
+	if packets && dialFailed(tcp.Streams) && c.admit() {
+		c.cfg.Network.CheckStream(m.Addr)
+		tcp = c.cfg.Network.Path(m.Addr)
+		packets = c.answersPings(m)
+	}
 	// The outage is dated after the pings, so that frames which were already in flight do not count
 	// as arriving during the outage.
 	now := outage{time.Now(), c.cfg.Boot()}
@@ -304,6 +311,10 @@ func (c *Checker) check(p *pathState, m Member) {
 	if recovered {
 		c.announceRecovery(m.Name)
 	}
+}
+
+func dialFailed(result transport.Streams) bool {
+	return result == transport.Silent || result == transport.Refused || result == transport.Unrouted
 }
 
 // announceRecovery notifies a member that the path works again. It also starts a round, because one

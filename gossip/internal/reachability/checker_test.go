@@ -120,3 +120,69 @@ func TestLateMemberIsNoFault(t *testing.T) {
 		}
 	})
 }
+
+// cableNetwork passes UDP while its cable is plugged in, and TCP too unless a firewall drops it. A
+// lost ping takes a second, and a failed dial five.
+type cableNetwork struct {
+	cutNetwork
+	plugged  func() bool
+	dropsTCP bool
+	streams  transport.Streams
+}
+
+func (n *cableNetwork) Ping(_, _ string) error {
+	if n.plugged() {
+		return nil
+	}
+	time.Sleep(time.Second)
+	return ErrPingLost
+}
+
+func (n *cableNetwork) CheckStream(string) {
+	time.Sleep(time.Millisecond) // A dial takes longer to leave than a ping.
+	n.streams = transport.Pass
+	if n.dropsTCP || !n.plugged() {
+		time.Sleep(5 * time.Second)
+		n.streams = transport.Silent
+	}
+}
+
+func (n *cableNetwork) Path(string) transport.Path { return transport.Path{Streams: n.streams} }
+
+// A cable that is pulled or plugged in during a check must not look like a firewall that drops TCP.
+func TestPathChangesDuringCheck(t *testing.T) {
+	for _, tc := range []struct {
+		name     string
+		plugged  func(elapsed time.Duration) bool
+		dropsTCP bool
+		want     Fault
+	}{
+		{name: "plugged in", plugged: func(d time.Duration) bool { return d >= time.Second }, want: NoFault},
+		{name: "pulled", plugged: func(d time.Duration) bool { return d == 0 }, want: NoReply},
+		{name: "firewall", plugged: func(time.Duration) bool { return true }, dropsTCP: true, want: NoStreams},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				began := time.Now()
+				member := Member{Name: "b-1", Node: "b", Addr: "10.0.0.2:1", Expected: true, Alive: true}
+				c := New(t.Context(), Config{
+					Node:    "a",
+					Network: &cableNetwork{plugged: func() bool { return tc.plugged(time.Since(began)) }, dropsTCP: tc.dropsTCP},
+					Round:   10 * time.Second,
+					Members: func() []Member { return []Member{member} },
+					Boot:    func() int64 { return time.Now().UnixNano() },
+					Launch:  func(fn func()) bool { go fn(); return true },
+				})
+				c.CheckRound()
+				time.Sleep(time.Minute)
+				got := NoFault
+				for _, d := range c.Faults() {
+					got = d.Fault
+				}
+				if got != tc.want {
+					t.Errorf("the fault is %q, want %q", got, tc.want)
+				}
+			})
+		})
+	}
+}
