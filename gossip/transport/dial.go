@@ -39,6 +39,7 @@ type dialer struct {
 	streamed atomic.Bool          // a stream was opened
 	path     atomic.Pointer[Path] // without Packet
 	packet   atomic.Int64         // ns since Transport.opened, see Path.Packet; 0: none
+	failed   atomic.Int64         // failed is the end of the last dial, like packet, or 0 if that dial succeeded.
 }
 
 var errRetired = errors.New("dialer is retired")
@@ -54,6 +55,11 @@ func (d *dialer) unlock() { d.lock <- struct{}{} }
 
 // open returns a new stream. It blocks until ctx ends at most.
 func (d *dialer) open(ctx context.Context, t *Transport) (net.Conn, error) {
+	// A packet that came after a failed dial outdates the error: the agent there may have started
+	// since, and would wait for this stream until its own timeout.
+	if failed := d.failed.Load(); failed != 0 && d.packet.Load() > failed {
+		d.rest(ctx)
+	}
 	session, _, err := d.ready(ctx, t)
 	if err != nil {
 		return nil, err
@@ -93,7 +99,7 @@ func (d *dialer) ready(ctx context.Context, t *Transport) (*yamux.Session, *call
 	go func() { // ends with the transport, or after connectTimeout
 		defer d.unlock()
 		session, conn, err := d.dial(t)
-		d.take(session, conn, err)
+		d.take(t, session, conn, err)
 		done <- func() (*yamux.Session, *calledConn, error) { return session, conn, err }
 	}()
 	select {
@@ -123,13 +129,15 @@ func (d *dialer) rest(ctx context.Context) {
 }
 
 // take notes the outcome of a dial. The caller holds the lock.
-func (d *dialer) take(session *yamux.Session, conn *calledConn, err error) {
+func (d *dialer) take(t *Transport, session *yamux.Session, conn *calledConn, err error) {
 	if err != nil {
+		d.failed.Store(max(1, int64(time.Since(t.opened))))
 		d.lastFail = err
 		d.notYet = time.Now().Add(d.backoff/2 + time.Duration(d.random.Int64N(int64(d.backoff))))
 		d.backoff = min(2*d.backoff, redialMax)
 		return
 	}
+	d.failed.Store(0)
 	d.backoff = redialMin
 	d.session, d.conn = session, conn
 }
@@ -146,7 +154,7 @@ func (d *dialer) replace(t *Transport) {
 		return
 	}
 	old, under := d.session, d.conn
-	d.take(session, conn, err)
+	d.take(t, session, conn, err)
 	if err == nil {
 		go func() {
 			ticker := time.NewTicker(redialMax)
