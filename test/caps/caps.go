@@ -7,6 +7,8 @@ import (
 	"runtime"
 	"testing"
 
+	"github.com/cilium/ebpf"
+	"github.com/cilium/ebpf/asm"
 	"github.com/cilium/ebpf/features"
 	"golang.org/x/sys/unix"
 )
@@ -14,6 +16,7 @@ import (
 // With runs fn on its own thread with only these capabilities.
 func With(t testing.TB, fn func() error, capabilities ...int) error {
 	t.Helper()
+	probeHelpers()
 	done := make(chan error, 1)
 	go func() {
 		defer close(done)      // also after t.FailNow
@@ -31,6 +34,17 @@ func With(t testing.TB, fn func() error, capabilities ...int) error {
 		done <- fn()
 	}()
 	return <-done
+}
+
+// probeHelpers loads a program that calls a helper. At the first such load, cilium/ebpf probes for
+// bpf_probe_read_kernel, and keeps the answer until the process ends. A probe without CAP_PERFMON
+// would make later tests load their programs with an older helper.
+func probeHelpers() {
+	calls := asm.Instructions{asm.FnKtimeGetNs.Call(), asm.Return()}
+	program, err := ebpf.NewProgram(&ebpf.ProgramSpec{Type: ebpf.SocketFilter, Instructions: calls})
+	if err == nil { // A process that may not load programs has no such tests.
+		program.Close()
+	}
 }
 
 // OfOlderKernels returns the capabilities that kernels before 5.12 need in
