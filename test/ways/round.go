@@ -275,10 +275,14 @@ func (p *pair) judge(c *trial) {
 
 // attribute decides from the counters of the cell's map and of the control map what has found a change of the first round.
 func (c *trial) attribute(ours, control node.MapStatus) {
+	unreported := ours.Counters.SettleStamps > c.inPlace
 	switch {
-	case ours.Counters.Scans == c.before && c.Type.isPerCPU() && ours.Counters.SettleStamps > c.inPlace:
-		c.finish(Scanned, "") // the Node looks for changes in place
-	case ours.Counters.Scans == c.before && ours.Counters.SettleStamps > c.inPlace:
+	// A per-CPU map gets extra scans whatever the interval, so their number says nothing.
+	case c.Type.isPerCPU() && unreported:
+		c.finish(Scanned, "")
+	case c.Type.isPerCPU():
+		c.finish(Captured, "")
+	case ours.Counters.Scans == c.before && unreported:
 		c.tainted = true // a scan is counted only when it ends
 	case ours.Counters.Scans == c.before:
 		c.finish(Captured, "")
