@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"time"
 
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
@@ -94,14 +95,15 @@ func (m sameMap) one(element []byte) []byte {
 	return m.Shape().Slot(element, 0)
 }
 
-// Lookup reads again while somebody writes the values of the CPUs, one after the other.
+// Lookup reads again while somebody writes the values of the CPUs, one after the other. No number of
+// tries suffices, because a virtual CPU can stand still in the middle of that write.
 func (m sameMap) Lookup(key []byte) ([]byte, error) {
-	for tries := 1; ; tries++ {
+	for began := time.Now(); ; {
 		element, err := m.Map.Lookup(key)
 		if err != nil {
 			return nil, err
 		}
-		if m.equal(element) || tries == 100 {
+		if m.equal(element) || time.Since(began) > patience {
 			return bytes.Clone(m.one(element)), nil
 		}
 	}
