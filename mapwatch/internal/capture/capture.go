@@ -431,9 +431,7 @@ func (c *capture) readMisses(of []hook) (hookMisses, error) {
 				break
 			}
 		}
-		if seen := caught[h.number]; skipped > seen {
-			missed[h.number] = skipped - seen
-		}
+		missed[h.number] = uncaught(skipped, caught[h.number])
 		var cpus []hookBusy
 		if err := c.collection.Maps[captureMapBusy].Lookup(uint32(h.number), &cpus); err != nil {
 			return hookMisses{}, fmt.Errorf("read overruns: %w", err)
@@ -443,6 +441,13 @@ func (c *capture) readMisses(of []hook) (hookMisses, error) {
 		}
 	}
 	return missed, nil
+}
+
+// uncaught returns how many of a hook's skipped calls its catcher has not recorded. The catcher's
+// count can wrap below zero: the hooks share their marks of caught calls, so a primary program whose
+// catcher was skipped can take back a call of another hook. It then records nothing, which is a miss.
+func uncaught(skipped, caught uint64) uint64 {
+	return uint64(max(0, int64(skipped-caught)))
 }
 
 // readCaught returns, by hook, how many calls the catcher has recorded in place of the primary program.
