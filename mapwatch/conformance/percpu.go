@@ -96,7 +96,7 @@ func (m sameMap) one(element []byte) []byte {
 }
 
 // Lookup reads again while somebody writes the values of the CPUs, one after the other. No number of
-// tries suffices, because a virtual CPU can stand still in the middle of that write.
+// tries suffices, because a virtual CPU can stall in the middle of that write.
 func (m sameMap) Lookup(key []byte) ([]byte, error) {
 	for began := time.Now(); ; {
 		element, err := m.Map.Lookup(key)
