@@ -82,13 +82,7 @@ func run(ctx context.Context) error {
 			if before, missing := ways.ReadReport(root, s); b.table && len(b.types) > 0 && missing == nil {
 				report = report.Update(before, b.types)
 			}
-			switch {
-			case len(report.Cells) == 0:
-			case *check:
-				err = errors.Join(err, compare(report))
-			default:
-				err = errors.Join(err, report.Write(root))
-			}
+			err = errors.Join(err, record(ctx, report, *check))
 			if err != nil {
 				faults[i] = fmt.Errorf("kernel %s: %w", s, err)
 			}
@@ -102,6 +96,21 @@ func run(ctx context.Context) error {
 	}
 	fmt.Fprintf(os.Stderr, "done in %.0f s\n", time.Since(began).Seconds())
 	return errors.Join(faults...)
+}
+
+// record writes the report of a kernel, or with check compares it with the committed one.
+func record(ctx context.Context, report ways.Report, check bool) error {
+	switch {
+	case len(report.Cells) == 0:
+		return nil
+	case ctx.Err() != nil:
+		// The report can lack cells, which writing it would remove from the tables.
+		return fmt.Errorf("its report stays as it was: %w", ctx.Err())
+	case check:
+		return compare(report)
+	default:
+		return report.Write(root)
+	}
 }
 
 // compare returns an error that lists how a report differs from the committed
