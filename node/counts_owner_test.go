@@ -27,9 +27,8 @@ func TestOwnerDeletesCountedConnection(t *testing.T) {
 	}
 }
 
-// movedConnection starts hosts that have had the packets of one connection in turn. The last one
-// owns it.
-func movedConnection(t *testing.T, number int, mode mapwatch.Mode, mapType string) (hosts quotaHosts) {
+// startConnectionHosts starts hosts whose map has connections with a counter and a local field.
+func startConnectionHosts(t *testing.T, number int, mode mapwatch.Mode, mapType string) (hosts quotaHosts) {
 	r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
 	for i := range number {
 		l := prepareCounting(r, i, mapType)
@@ -44,6 +43,13 @@ func movedConnection(t *testing.T, number int, mode mapwatch.Mode, mapType strin
 		hosts = append(hosts, l)
 	}
 	nodetest.Pass(5 * time.Second)
+	return hosts
+}
+
+// movedConnection starts hosts that have had the packets of one connection in turn. The last one
+// owns it.
+func movedConnection(t *testing.T, number int, mode mapwatch.Mode, mapType string) quotaHosts {
+	hosts := startConnectionHosts(t, number, mode, mapType)
 	value := slices.Repeat(counted(0, 0, 1), max(hosts[0].Map.Shape().CPUs, 1))
 	if err := hosts[0].Map.Write(countedKey(client), value, 0); err != nil {
 		t.Fatal(err)
@@ -99,4 +105,42 @@ func TestEndOfShareOvertakesNoDelete(t *testing.T) {
 			t.Errorf("before the delete has arrived, the counter has fallen from %d: %x", before, got)
 		}
 	})
+}
+
+// TestCleanupEndsMovedConnections deletes connections on a network that reorders packets. If the end
+// of the owner's share could arrive before the delete, the former owner would revive the connection.
+func TestCleanupEndsMovedConnections(t *testing.T) { synctest.Test(t, cleanUpMovedConnections) }
+
+func cleanUpMovedConnections(t *testing.T) {
+	const connections = 32
+	hosts := startConnectionHosts(t, 2, mapwatch.ModeFexit, mapwatch.TypeHash)
+	old, owner := hosts[0], hosts[1]
+	for key := range connections {
+		if err := old.Map.Write(countedKey(key), counted(0, 0, 1), 0); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, l := range hosts {
+		for range 12 {
+			for key := range connections {
+				count(t, l, key)
+			}
+			nodetest.Pass(time.Second)
+		}
+	}
+	nodetest.Pass(4 * time.Second)
+
+	owner.Rig.Net.SetLink(simnet.Link{Delay: time.Millisecond, Jitter: 5 * time.Millisecond})
+	for key := range connections {
+		if err := owner.Map.Remove(countedKey(key), 0); err != nil {
+			t.Fatal(err)
+		}
+		nodetest.Pass(2 * time.Millisecond)
+	}
+	nodetest.Pass(25 * time.Second)
+	for _, l := range hosts {
+		if left := l.Map.Len(); left != 0 {
+			t.Errorf("%s has %d of the %d deleted connections", l.Config.Node, left, connections)
+		}
+	}
 }

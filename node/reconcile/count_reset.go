@@ -171,18 +171,13 @@ func (c *Counts) Deleted(tombstone crdt.Entry, how *Counting, wall int64) {
 	expire := how.Elements.options.Expire
 	expired := expire > 0 && ageOf(tombstone.Version, wall) >= expire/2
 	dropped := how.Evicts && Dropped(tombstone)
-	isDelete := !expired && !dropped
-	if !how.Windows && !how.Elements.HasOwners() && isDelete {
+	isDelete := !expired && !dropped && !how.Elements.HasOwners()
+	if !how.Windows && isDelete {
 		c.resetByDelete(tombstone.Key, tombstone.Version)
 	}
 	// If a share's tombstone overtook that of an expired element or of a connection, the falling
-	// counter would look like a use on other hosts. So nobody sends it after an expiry, and only
-	// the owner after the end of a connection.
-	sendOwn := isDelete
-	if how.Elements.HasOwners() {
-		sendOwn = tombstone.Version.Member == c.Map.member
-	}
-	c.end(tombstone.Key, sendOwn)
+	// counter would look like a use on other hosts. So nobody sends it, and each member makes it.
+	c.end(tombstone.Key, isDelete)
 }
 
 // resetByDelete begins the next generation of an element. deleted is the version of the element's
