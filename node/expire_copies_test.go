@@ -9,6 +9,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
@@ -57,7 +58,10 @@ func TestCopiesWithOtherLocalBytesExpire(t *testing.T) {
 func TestCopiesWithOtherTimesExpire(t *testing.T) {
 	lifetimeIn := func(target string) (lifetime time.Duration) {
 		synctest.Test(t, func(t *testing.T) {
-			c := newInnerMaps(t, "time s", func(h *nodetest.Host) { h.Config.Maps[0].Target = target })
+			c := newInnerMaps(t, "time s", func(h *nodetest.Host) {
+				h.Config.Maps[0].Target = target
+				h.Config.Maps[0].Deletes = node.DeletesNewest // Without owners, no packet is too old.
+			})
 			c.use(c.hosts[0])
 			for ; c.hosts[0].Map.Len() > 0; lifetime += time.Second {
 				if lifetime > 3*untimedExpire {

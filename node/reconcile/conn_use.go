@@ -245,6 +245,11 @@ func (u *Uses) used(slot crdt.Slot, e crdt.Entry, kernel Content, at, wall int64
 	if !u.saw(slot, is, snapshotOf(u.keys.moved(slot)), at) {
 		return false
 	}
+	// Without owners, the order of uses does not matter. A coarse time can also look older than the
+	// version that it follows, and a use that stays unpublished revives the entry when it expires.
+	if !u.options.OneHost {
+		return true
+	}
 	// Another host may have used the element later than this host. Only the times can show that,
 	// and they are useless if the entry's version lies in the future.
 	packet, _ := u.values.later(kernel.Value, e.Value)
