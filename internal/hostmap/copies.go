@@ -385,9 +385,12 @@ func (m *Copies) hasCopy(into mapwatch.Map, key, value []byte) bool {
 // Instruct implements Map. It also keeps r, which Lookup asks for the newest value when several kernel maps have a key.
 func (m *Copies) Instruct(r *reconcile.Map) {
 	m.rules = r
-	r.FullCopies = 0
-	if !m.shape.Evicts() {
+	r.FullCopies, r.LRUCopies = 0, 0
+	switch {
+	case !m.shape.Evicts():
 		r.FullCopies = len(m.shared)
+	case len(m.into.maps) == 0:
+		r.LRUCopies = len(m.shared)
 	}
 	m.shared[0].Instruct(r)
 }

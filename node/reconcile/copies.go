@@ -22,7 +22,8 @@ import (
 //     copy holds what was written there last.
 //   - Of several copies that a lookup reads, Newest chooses.
 //   - In hash maps, a missing copy is a delete, see Map.FullCopies.
-//   - In LRU maps, an element is evicted or deleted once no copy is left.
+//   - In LRU maps, a missing copy is a delete only if a record says so. Otherwise an element is
+//     evicted or deleted once no copy is left.
 //   - The kernel refused a write: copies of several ages may be left. The entry wins over all of
 //     them until the kernel takes it. Only records count as changes.
 //   - The first scan of another kernel map cannot tell the age of copies. The first one that it
@@ -41,7 +42,7 @@ import (
 // Newest returns the copy that counts as the key's content, out of those that a lookup has read. copies must not be empty.
 // The result is absent if a program has deleted a copy, and no other copy has changed.
 func (m *Map) Newest(key []byte, copies []Content) Content {
-	lacksCopy := len(copies) < m.FullCopies
+	lacksCopy := len(copies) < max(m.FullCopies, m.LRUCopies)
 	if len(copies) == 1 && !lacksCopy {
 		return copies[0]
 	}
@@ -56,7 +57,7 @@ func (m *Map) Newest(key []byte, copies []Content) Content {
 		entry = contentOf(e)
 		older = append(older, m.keys.recent(slot).applied, m.keys.prior(slot))
 		inNoUse := !slices.ContainsFunc(copies, func(c Content) bool { return !m.Values.holds(c, entry) })
-		if lacksCopy && m.keys.copied.has(slot) && inNoUse {
+		if lacksCopy && inNoUse && m.deletedCopy(slot, u) {
 			return Content{}
 		}
 	}
@@ -79,6 +80,16 @@ func (m *Map) Newest(key []byte, copies []Content) Content {
 		byTime := cmp.Compare(m.Values.latest(a.Value), m.Values.latest(b.Value))
 		return cmp.Or(cmp.Compare(rank(a), rank(b)), byTime)
 	})
+}
+
+// deletedCopy reports whether a program has deleted the copy that the key in slot lacks. u is nil
+// for a settled key.
+func (m *Map) deletedCopy(slot crdt.Slot, u *unsettledKey) bool {
+	if m.LRUCopies == 0 {
+		return m.keys.copied.has(slot)
+	}
+	recorded := u != nil && u.removedBy[byProgram]
+	return recorded && !m.keys.waits(slot)
 }
 
 // sawCopy counts a copy of the key in slot, and reports whether the scan has now read all copies that the key should have.

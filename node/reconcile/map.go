@@ -31,6 +31,8 @@ type Map struct {
 	NoRecords bool // the kernel map has no hooks, so no record can be on its way
 	// FullCopies is how many copies each key has once its entry is written, if only programs remove copies. Otherwise it is 0.
 	FullCopies int
+	// LRUCopies is that number for LRU maps, from which the kernel removes copies, too. Otherwise it is 0.
+	LRUCopies int
 
 	restored *restored // the state of the agent's earlier run; nil once the first scan is over
 	member   string

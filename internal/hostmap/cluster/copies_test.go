@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/mapgossip/mapgossip/mapwatch"
@@ -108,4 +109,45 @@ func TestSenderKeepsItsOnlyCopy(t *testing.T) {
 		a.Reconfigure(t, func(c *node.Config) { c.Maps = a.Config.Maps })
 		wantCopies(t, 2, 5, a, b)
 	})
+}
+
+// TestDeleteOfOneLRUCopy needs hooks, because only they tell the delete from an eviction.
+func TestDeleteOfOneLRUCopy(t *testing.T) {
+	for name, test := range map[string]struct {
+		options node.MapOptions
+		want    int
+	}{
+		"no option":          {node.MapOptions{}, 0},
+		"deletes: none":      {node.MapOptions{Deletes: node.DeletesNone}, 5},
+		"deletes: newest":    {node.MapOptions{Deletes: node.DeletesNewest}, 5},
+		"direction: receive": {node.MapOptions{Direction: node.DirectionReceive}, 5},
+	} {
+		for _, mode := range []mapwatch.Mode{mapwatch.ModeFexit, mapwatch.ModeFentry} {
+			t.Run(fmt.Sprintf("%s/%s", name, mode), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) { deleteLRUCopy(t, mode, test.options, test.want) })
+			})
+		}
+	}
+}
+
+// deleteLRUCopy deletes a copy of key 1 on a host with the options, and evicts a copy of key 2 there.
+func deleteLRUCopy(t *testing.T, mode mapwatch.Mode, options node.MapOptions, want int) {
+	r := nodetest.New(t, 0, nodetest.LAN)
+	a, b := r.AddBalancer(0, false), r.AddBalancer(1, false)
+	b.Config.Maps[0].MapOptions = options
+	for _, h := range []*nodetest.Balancer{a, b} {
+		h.Config.Capture = mode
+		h.Up()
+	}
+	nodetest.Pass(10 * time.Second)
+	a.Set(t, 0, 1, 5)
+	a.Set(t, 0, 2, 5)
+	wantCopies(t, 1, 5, a, b)
+
+	removeCopy(t, b, 1, 1)
+	if err := b.Own[1].Evict(nodetest.Number(2), 1); err != nil {
+		t.Fatal(err)
+	}
+	wantCopies(t, 1, want, a, b)
+	wantCopies(t, 2, 5, a)
 }
