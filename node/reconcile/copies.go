@@ -35,6 +35,9 @@ import (
 //
 // HAZARD: a program deletes one copy in an LRU map, and no record shows that. It looks like an eviction, so the key stays.
 //
+// HAZARD: a program updates a copy, and changes it in place before the agent has written the update to all copies. That write
+// undoes the change. Only the write that follows an insert spares changed copies, see Map.Levels.
+//
 // HAZARD: between two scans, and without records, programs write two copies of a key. One of the
 // two wins, not always the later one. Likewise, a copy that no scan has read yet can win over an entry
 // that arrives meanwhile.
@@ -90,6 +93,16 @@ func (m *Map) deletedCopy(slot crdt.Slot, u *unsettledKey) bool {
 	}
 	recorded := u != nil && u.removedBy[byProgram]
 	return recorded && !m.keys.waits(slot)
+}
+
+// countsAsAbsent reports whether the key in slot is settled, and deleted or evicted. With
+// Options.Apart, the watched maps can still have copies of the entry, but no older ones.
+func (m *Map) countsAsAbsent(slot crdt.Slot, key []byte) bool {
+	if m.restored != nil || m.keys.pending(slot) || m.Unsettled.find(key) != nil {
+		return false
+	}
+	e, _ := m.Store.At(slot)
+	return e.Deleted || m.keys.is(slot, flagEvicted)
 }
 
 // sawCopy counts a copy of the key in slot, and reports whether the scan has now read all copies that the key should have.

@@ -81,7 +81,8 @@ func (m *Map) Levels(key []byte) func(cpu Content) bool {
 	if !known || !levels || l.version != m.Store.VersionAt(slot) {
 		return nil
 	}
-	if !m.array && m.keys.prior(slot) == absence { // The element has gone since, and the write restores it.
+	hasGone := !m.array && m.keys.prior(slot) == absence
+	if hasGone && !m.options.Copies { // The write restores the element. A missing copy is written anyway.
 		return nil
 	}
 	e, _ := m.Store.At(slot)

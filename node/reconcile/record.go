@@ -220,9 +220,13 @@ func (m *Map) stampRecord(c *mapwatch.Change, slot crdt.Slot, known, same bool, 
 	// The comparison must precede the merge, which replaces the entry. Map.repeats then ignores
 	// further writes of this value for a while.
 	rewrites := known && m.rewrites(slot, got)
+	inserts := m.options.Copies && got.Present && (!known || m.countsAsAbsent(slot, c.Key))
 	slot, won := m.mergeRecord(c, v, same, before, crossed, now)
 	if won && rewrites {
 		m.rewritten.add(slot)
+	}
+	if won && inserts { // The next packet may have changed the new copy in place already.
+		m.willLevel(slot, before)
 	}
 	return slot, won
 }

@@ -151,3 +151,47 @@ func deleteLRUCopy(t *testing.T, mode mapwatch.Mode, options node.MapOptions, wa
 	wantCopies(t, 1, want, a, b)
 	wantCopies(t, 2, 5, a)
 }
+
+// TestChangeJustAfterInsert changes a new element in place before the agent has copied it, as the
+// second packet of a connection does. The key is new, was deleted, or is only in the fallback map.
+func TestChangeJustAfterInsert(t *testing.T) {
+	for _, into := range []bool{false, true} {
+		t.Run(fmt.Sprint("into=", into), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { changeJustAfterInsert(t, into) })
+		})
+	}
+}
+
+func changeJustAfterInsert(t *testing.T, into bool) {
+	r := nodetest.New(t, 0, nodetest.LAN)
+	a, b := r.AddBalancer(0, into), r.AddBalancer(1, into)
+	for _, h := range []*nodetest.Balancer{a, b} {
+		h.Config.Capture = mapwatch.ModeFexit
+		h.Up()
+	}
+	nodetest.Pass(10 * time.Second)
+	open := func(h *nodetest.Balancer, value int) {
+		t.Helper()
+		h.Own[1].Stall(1, time.Millisecond) // The agent learns of the insert only after the change.
+		h.Set(t, 1, 1, value-1)
+		if err := h.Own[1].Poke(nodetest.Number(1), nodetest.Half(value)); err != nil {
+			t.Fatal(err)
+		}
+		wantCopies(t, 1, value, a, b)
+	}
+
+	open(a, 6)
+	removeCopy(t, a, 1, 1)
+	wantCopies(t, 1, 0, a, b)
+	open(a, 8)
+	if !into {
+		return
+	}
+	open(b, 10)
+
+	// Another host's entry counts as evicted, but the copy that it has overwritten must not win.
+	b.Set(t, 1, 1, 11)
+	nodetest.Pass(100 * time.Millisecond)
+	a.Set(t, 0, 1, 12)
+	wantCopies(t, 1, 12, a, b)
+}
