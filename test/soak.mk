@@ -31,6 +31,8 @@ soak-upgrade: # The gate runs TestReleasedDecoders, which needs a compiler and s
 soak-everyday:
 	$(EVERYDAY)
 
+# An emulated guest takes over an hour for the table.
+soak-combinations: TIMEOUT := $(if $(WITH_HOOKS),4h,$(TIMEOUT))
 soak-combinations:
 	$(COMBINATIONS) -run '^TestAllCells$$'
 

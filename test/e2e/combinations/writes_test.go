@@ -6,6 +6,8 @@ import (
 	"encoding/binary"
 	"errors"
 	"slices"
+
+	"github.com/mapgossip/mapgossip/test/agenttest"
 )
 
 // This file has what programs do. Each write changes the kernel map and the model.
@@ -167,9 +169,11 @@ func (r *run) use(p place, n uint64) {
 	if counter, _ := r.counter(); counter == r.field {
 		return
 	}
+	// Hooks report an insert even if it has the entry's state, and its host becomes the latest writer.
+	recordsInsert := agenttest.Hooks() && r.isOnlyInFallback(p.host)
 	r.note(p, n)
 	r.store(p, r.field, r.fieldAt(p))
-	if r.kind.isShared() {
+	if r.kind.isShared() || recordsInsert {
 		r.changed(p.host, r.slot(p))
 	}
 }
