@@ -10,13 +10,14 @@ import (
 
 // The frames of package wire by hand, so that a test can write wrong ones.
 const (
+	frameMagic       = 0xB6
 	frameHeaderBytes = 11
 	sampleSender     = "host-a-0123456789abcdef" // of samples
 )
 
 // sealed wraps a body as a frame with a right header.
 func sealed(k byte, body []byte) []byte {
-	frame := append([]byte{0xB6, 1, k, 0, 0, 0, 0, 0, 0, 0, 0}, body...)
+	frame := append([]byte{frameMagic, 1, k, 0, 0, 0, 0, 0, 0, 0, 0}, body...)
 	binary.BigEndian.PutUint32(frame[3:], uint32(len(body)))
 	resum(frame)
 	return frame

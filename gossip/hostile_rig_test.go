@@ -279,9 +279,6 @@ func samples() map[string][]byte {
 	files, _ := filepath.Glob("wire/testdata/*.hex")
 	for _, file := range files {
 		name := strings.TrimSuffix(filepath.Base(file), ".hex")
-		if name == "meta" || strings.HasPrefix(name, "answer-") {
-			continue // no frames
-		}
 		dump, err := os.ReadFile(file)
 		if err != nil {
 			panic(err)
@@ -292,6 +289,9 @@ func samples() map[string][]byte {
 				panic(err)
 			}
 			frames[name] = append(frames[name], b...)
+		}
+		if frames[name][0] != frameMagic {
+			delete(frames, name) // Metadata and the bodies of answers have golden files, too.
 		}
 	}
 	return frames
