@@ -34,6 +34,11 @@ import (
 // Neighbours renew a comparison within two periods.
 const linkPeriods = 4
 
+// urgentLinks is how many of a map's first comparisons with neighbours are published at once. Other
+// members need them to find a new member in sync. With fewer, members that join together can form
+// a group that lists only its own members, and no chain reaches it until a summary is renewed.
+const urgentLinks = 3
+
 func (c *Config) isOverdue(age time.Duration) bool { return age > linkPeriods*c.proofPeriod() }
 
 // summaries builds this member's summary, and turns the summaries of other members into map reports
@@ -105,11 +110,9 @@ func (su *summaries) needsOutlineLocked(ours Map) bool {
 // urgentPart encodes the fields of a summary whose changes must be published at once. It omits the
 // fields that change with every write.
 func (su *summaries) urgentPart(s wire.Summary) string {
-	// A map's first comparison with a neighbour is published at once, because other members need it
-	// to find a new member in sync.
 	var linked []byte
 	for _, links := range s.Links {
-		linked = append(linked, byte(min(len(links), 1)))
+		linked = append(linked, byte(min(len(links), urgentLinks)))
 	}
 	s.State.Order, s.Roster.Clock, s.Links = 0, 0, su.overdueLinks(s)
 	s.State.Maps = slices.Clone(s.State.Maps)
