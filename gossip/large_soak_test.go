@@ -57,7 +57,7 @@ func writeWithoutRumors(m *agent) {
 // among 100. All members soon notice a member whose entries stay different.
 func TestUpkeepAmongThousandWriters(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
-		const settle, watch, notice = 90 * time.Second, 30 * time.Second, 2 * time.Minute
+		const settle, notice = 90 * time.Second, 2 * time.Minute
 		dials := dialLog{pairs: make(map[[2]string]bool)}
 		measure := func(size int) (messages, bytes float64) {
 			w.growTo(size, dials.attach)
@@ -65,6 +65,8 @@ func TestUpkeepAmongThousandWriters(t *testing.T) {
 				writeWithoutRumors(m)
 			}
 			time.Sleep(settle)
+			// Members that joined together renew their summaries in waves, so a mean needs a whole period.
+			watch := max(30*time.Second, w.members[0].relay.topology.Load().proofAge/renewalsPerProof)
 			messagesBefore, bytesBefore := w.sent()
 			time.Sleep(watch)
 			messages, bytes = w.sent()
