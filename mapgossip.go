@@ -3,8 +3,14 @@
 // It is the door for programs that embed the agent or ask one. A Node replicates the maps
 // of this host; docs/embedding.md has a whole program:
 //
+//	keys, err := mapgossip.LoadKeyring("/etc/lb/keyring") // from 'mapgossip keygen', the same on all hosts
+//	if err != nil {
+//		return err
+//	}
 //	config := mapgossip.DefaultConfig()
 //	config.Node = "lb-1" // unique in the cluster
+//	config.Keyring = keys
+//	config.StateDir = "/var/lib/lb/mapgossip"
 //	config.Join = []string{"lb-2.example"}
 //	config.Maps = []mapgossip.MapConfig{{Name: "flows", Target: "/sys/fs/bpf/flows"}}
 //	n, err := mapgossip.New(config)
@@ -88,7 +94,7 @@ var releaseNumber string
 
 // New opens the maps, starts capture and binds the address. The caller must call Run or
 // Close on the Node. Without Config.Version, the member reports this library's release, as an
-// agent does. See [node.New] for the errors.
+// agent does. New refuses a Config without a key or a place for state. See [node.New] for the errors.
 func New(config Config) (*Node, error) {
 	if config.Version == "" {
 		config.Version = "v" + strings.TrimSpace(releaseNumber)
@@ -106,7 +112,7 @@ func Serve(ctx context.Context, n *Node, address string, operators ...string) er
 	return api.Serve(ctx, n, address, operators...)
 }
 
-// DefaultConfig returns the defaults. The caller adds Maps and Node.
+// DefaultConfig returns the defaults. The caller adds Maps, Node, Keyring and StateDir.
 func DefaultConfig() Config { return node.DefaultConfig() }
 
 // ParseMap reads a map as --map of the agent does: [NAME=]TARGET[,OPTION=VALUE...].

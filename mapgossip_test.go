@@ -1,6 +1,7 @@
 package mapgossip_test
 
 import (
+	"errors"
 	"net/netip"
 	"os"
 	"strings"
@@ -33,5 +34,44 @@ func TestVersion(t *testing.T) {
 			t.Errorf("with Config.Version %q, the member reports %q, want %q", given, got, want)
 		}
 		n.Close()
+	}
+}
+
+func TestNewDemandsKeyAndState(t *testing.T) {
+	const pin = "/sys/fs/bpf/flows"
+	keys := [][]byte{make([]byte, 32)}
+	for _, test := range []struct {
+		name   string
+		change func(*mapgossip.Config)
+		faults []string
+	}{
+		{"defaults", func(*mapgossip.Config) {}, []string{"no keyring", "no state directory"}},
+		{"only a key", func(c *mapgossip.Config) { c.Keyring = keys }, []string{"no state directory"}},
+		{"only insecure", func(c *mapgossip.Config) { c.Insecure = true }, []string{"no state directory"}},
+		{"only state", func(c *mapgossip.Config) { c.StateDir = t.TempDir() }, []string{"no keyring"}},
+		{"this host's kernel on loopback", func(c *mapgossip.Config) {
+			c.Kernel = nil
+			c.Bind = netip.MustParseAddrPort("127.0.0.1:0")
+		}, []string{"no keyring", "no state directory"}},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			config := mapgossip.DefaultConfig()
+			config.Node = "lb-1"
+			config.Kernel = fake.NewKernel(nil)
+			config.Maps = []mapgossip.MapConfig{{Name: "flows", Target: pin}}
+			test.change(&config)
+			n, err := mapgossip.New(config)
+			if err == nil {
+				n.Close()
+			}
+			if !errors.Is(err, mapgossip.ErrConfig) || strings.Count(err.Error(), "\n")+1 != len(test.faults) {
+				t.Fatalf("error %v, want %q", err, test.faults)
+			}
+			for _, fault := range test.faults {
+				if !strings.Contains(err.Error(), fault) {
+					t.Errorf("error %v, want %q", err, fault)
+				}
+			}
+		})
 	}
 }

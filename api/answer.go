@@ -88,6 +88,7 @@ type (
 		ForgetAfter     string            `json:"forget-after"`
 		HTTP            string            `json:"http"`
 		HTTPHosts       []string          `json:"http-host"` // further names in the Host header under which the Server answers reads
+		Insecure        bool              `json:"insecure"`
 		Join            []string          `json:"join"`
 		Keyring         Keyring           `json:"keyring"`
 		Local           []string          `json:"local"`

@@ -363,7 +363,7 @@ func TestPageShowsTrueValues(t *testing.T) {
 func TestPageNotices(t *testing.T) {
 	const hooks = "capture by fexit and fentry: load the capture programs: "
 	a := sickFake()
-	a.status.Encrypted, a.status.Stateless, a.status.Capture = false, true, "scan"
+	a.status.Encrypted, a.status.Capture = false, "scan"
 	a.status.CaptureReason = hooks + "the kernel answered EPERM: this host's policy refuses trampolines (seccomp, an LSM); change the policy: " + mapwatch.ErrPermission.Error()
 	origin, _ := serveFake(t, a, "127.0.0.1:0")
 	p := openTab(t, chromium(t), screens()[0], origin)

@@ -62,6 +62,7 @@ func (c *Config) setNode(n node.Config) {
 	}
 	c.Join, c.Local = append([]string{}, n.Join...), append([]string{}, n.Local...)
 	c.Keyring.Keys = len(n.Keyring)
+	c.Insecure = n.Insecure
 	c.Capture = n.Capture
 	c.CapturePins = n.CapturePins
 	c.StateDir = n.StateDir

@@ -47,7 +47,7 @@ func (n *Node) assemble(here, elsewhere option.Set, hlc *crdt.Clock, random *ran
 		opener: opener, patterns: n.patterns, former: former, disk: n.disk, capture: n.capture, scanner: n.scanner,
 		self: c.Node, hlc: hlc, seed: seed, random: random}
 	n.progress = &progress{log: n.log, board: n.board, clock: n.clock, maps: n.maps, capture: n.capture, random: random,
-		self: c.Node, minAge: c.TombstoneMinAge, forgetAfter: c.ForgetAfter, stateless: c.stateless(), promisedAt: n.clock.openedAt}
+		self: c.Node, minAge: c.TombstoneMinAge, forgetAfter: c.ForgetAfter, promisedAt: n.clock.openedAt}
 	former.held = n.disk.rollout.isHeld
 	former.restored = n.progress.resume
 	n.binder.converter = &converter{log: n.log, board: n.board, clock: n.clock, hlc: hlc, self: c.Node, former: former, save: n.disk.save, restored: n.progress.resume}

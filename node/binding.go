@@ -44,7 +44,9 @@ type binding struct {
 	staleBy uint32
 	// forgotten means that the log has warned that other members collected tombstones which this agent missed.
 	forgotten bool
-	frozen    bool // the kernel map takes no writes from agents
+	// resumed means that the map's entries were restored from the state directory.
+	resumed bool
+	frozen  bool // the kernel map takes no writes from agents
 	// moving is set while elements are rewritten because this host's interface indexes or table rows were renumbered. Neither
 	// the old nor the new numbering fits all elements meanwhile.
 	moving      bool

@@ -41,7 +41,8 @@ type Config struct {
 	Bind      netip.AddrPort // for TCP and UDP
 	Advertise netip.AddrPort // the address that other members dial; zero: Bind, or if that is unspecified, see gossip.Cluster.Address
 	Join      []string       // seeds, HOST[:PORT]; the Node retries them forever
-	Keyring   [][]byte       // AES keys of 16, 24 or 32 bytes; the first one encrypts; empty: no encryption
+	Keyring   [][]byte       // AES keys of 16, 24 or 32 bytes; the first one encrypts; New demands one
+	Insecure  bool           // permits an empty Keyring: anyone who reaches Bind can then read and write all maps
 
 	Capture      mapwatch.Mode
 	ScanInterval time.Duration // 0: 30 s with cheap scans about each second in between; if scans are the only capture, 1 s with quick scans for new keys in between
@@ -51,7 +52,7 @@ type Config struct {
 	TombstoneMinAge time.Duration // a delete is remembered at least this long; 5 s or more, the same on all members
 	ForgetAfter     time.Duration // a member that is absent for longer blocks no tombstones; more than TombstoneMinAge
 
-	StateDir    string // a directory for what must survive a restart; empty: nothing does
+	StateDir    string // a directory for what must survive a restart; New demands it, or StateFS
 	CapturePins string // a directory of a bpffs in which capture goes on while the Node is down; empty: it ends with the Node
 
 	Logger *slog.Logger // nil: log nothing. The event loop logs, so the handler must not block
@@ -64,7 +65,8 @@ type Config struct {
 	KeepKeyring func(keys [][]byte) error
 
 	// Tests set these. If one is nil, the Node uses this host's. The caller closes a Kernel
-	// that it has set.
+	// that it has set. A Node with a Kernel needs neither a key nor state if it binds loopback
+	// or has a Transport.
 	Kernel    mapwatch.Kernel
 	StateFS   state.FS // instead of StateDir
 	Transport gossip.Transport
@@ -78,7 +80,7 @@ type Config struct {
 	Random rand.Source
 }
 
-// DefaultConfig returns a Config with all defaults. The caller must set Maps and Node.
+// DefaultConfig returns a Config with all defaults. The caller must set Maps, Node, Keyring and StateDir.
 func DefaultConfig() Config {
 	return Config{
 		Cluster:      DefaultCluster,
@@ -174,8 +176,24 @@ func (c Config) InForce() (here, elsewhere []MapConfig) {
 	return own.Configs(), others.Configs()
 }
 
-// stateless reports whether the agent saves no state.
-func (c Config) stateless() bool { return c.StateDir == "" && c.StateFS == nil }
+// checkProtection returns a Fault if c has no key, and one if c has no place for state. Validate
+// accepts both, because a program may add them to a configuration that LoadConfig has validated.
+func (c Config) checkProtection() error {
+	isolated := c.Bind.Addr().Unmap().IsLoopback() || c.Transport != nil
+	if c.Kernel != nil && isolated {
+		return nil
+	}
+	var faults []error
+	if len(c.Keyring) == 0 && !c.Insecure {
+		faults = append(faults, Fault{Field: "Keyring", Err: errors.New("no keyring, so anyone who reaches this host could read and write its maps: " +
+			"make a file with 'mapgossip keygen > FILE', and name it as the setting keyring, or set Config.Keyring from LoadKeyring. Insecure permits a start without a key")})
+	}
+	if c.StateDir == "" && c.StateFS == nil {
+		faults = append(faults, Fault{Field: "StateDir", Err: errors.New("no state directory, so a restart would undo writes and deletes: " +
+			"name a directory as the setting state-dir, or as Config.StateDir")})
+	}
+	return errors.Join(faults...)
+}
 
 // Warnings returns what the configuration does and may not be meant to do. The caller has validated c.
 func (c Config) Warnings() []string { return audit.Options(c.Maps).Lines() }

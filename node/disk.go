@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"maps"
 	"slices"
@@ -47,7 +48,7 @@ type stateDir struct {
 	boot    func() string // the kernel's boot ID
 	self    string
 
-	dir *disk.Writer // nil: there is no state directory, and the methods do nothing
+	dir *disk.Writer // nil: a test's Node has no state directory, and the methods do nothing
 
 	known    []string // addresses of members that the earlier run knew
 	identity []byte   // what it knew of the cluster's identity
@@ -183,6 +184,9 @@ func (d *stateDir) broken() string {
 // inUse reports whether there is a state directory.
 func (d *stateDir) inUse() bool { return d.dir != nil }
 
+// keepsState reports whether the next run will know the latest versions.
+func (d *stateDir) keepsState() bool { return d.inUse() && d.broken() == "" }
+
 // close closes the directory, and waits for its disk until the deadline. The event loop has ended.
 func (d *stateDir) close(deadline time.Time) error {
 	if d.dir == nil {
@@ -289,10 +293,16 @@ func (b *binding) describe(boot string) mapMeta {
 // the directory. It may leave a lock file in it.
 func CheckStateDir(dir string) error { return stateFault(disk.Check(dir)) }
 
-// stateFault returns err, and wraps ErrConfig if the directory can never be used.
+// stateFault adds the remedy to err, and wraps ErrConfig if the directory can never be used.
 func stateFault(err error) error {
-	if errors.Is(err, syscall.ENOTDIR) || errors.Is(err, syscall.EROFS) {
-		return fmt.Errorf("%w: %w: name a directory that this user can write", ErrConfig, err)
+	const unwritable = "set state-dir to a directory that this user can write"
+	switch {
+	case errors.Is(err, state.ErrLocked):
+		return fmt.Errorf("%w, with state-dir", err)
+	case errors.Is(err, syscall.ENOTDIR), errors.Is(err, syscall.EROFS):
+		return fmt.Errorf("%w: %w: %s", ErrConfig, err, unwritable)
+	case errors.Is(err, fs.ErrPermission), errors.Is(err, fs.ErrNotExist):
+		return fmt.Errorf("%w: %s", err, unwritable)
 	}
 	return err
 }
@@ -309,9 +319,6 @@ func (d *stateDir) open(config Config, with restorer) error {
 	files := config.StateFS
 	if files == nil {
 		if config.StateDir == "" {
-			if slices.ContainsFunc(d.maps.configured, func(c option.Parsed) bool { return c.Apply == ApplyTakeover }) {
-				d.log.Warn("without state-dir, maps with apply=takeover are on standby after each restart of the agent")
-			}
 			return nil
 		}
 		files = state.OS(config.StateDir)

@@ -106,7 +106,7 @@
 // every key that it did not change while it was away. It keeps its own new writes and
 // deletes.
 //
-// A member without state cannot know which keys it changed. In maps without owners that are no LRU maps,
+// A member that cannot save its state will not know which keys it changed. In maps without owners that are no LRU maps,
 // it therefore blocks tombstones after an orderly stop, too, unless Node.Retire was called.
 //
 // # Evictions
@@ -145,7 +145,7 @@
 //
 // # Restarts
 //
-// With Config.StateDir, entries, tombstones and the addresses of members survive a restart.
+// In Config.StateDir, entries, tombstones and the addresses of members survive a restart.
 // An entry is on disk before the kernel map or another member gets it, so kill -9 loses
 // none. See the hazards below for changes that are no entries yet. The Node does not wait for a disk
 // that stalls or fails: see package internal/disk, and disk_behind.go for the next start.
@@ -155,7 +155,7 @@
 //
 // If the kernel map is still the same, programs made all differences while the Node was
 // down. These changes get their versions at the start. Any other kernel map, after a reboot
-// or from a new loader, is filled from the entries. Without a state directory, the contents
+// or from a new loader, is filled from the entries. If the state is lost, the contents
 // of the kernel map lose to everything that the cluster knows.
 //
 // # Time
@@ -195,7 +195,7 @@
 // it wrote in the last half minute before it was lost and that others have deleted since,
 // because they look like writes that never reached another member.
 //
-// HAZARD: without a state directory, such a member cannot tell what it changed. Keys that
+// HAZARD: if its state is lost, such a member cannot tell what it changed. Keys that
 // only its map has are deleted, and a delete that a frozen map refused is lost.
 //
 // HAZARD: a program writes a key, a remote entry overwrites it, and the program writes the

@@ -24,7 +24,7 @@ func (n *Node) features() []feature.Feature {
 	n.handover = &handover{n: n}
 	n.lifetime = lifetime.New(host, lifetime.Config{
 		Kernel: n.kernel, Cluster: func() *gossip.Cluster { return n.cluster }, Scanner: n.scanner,
-		StartedAt: n.clock.openedAt, ScanInterval: DefaultScanInterval, ForgetAfter: n.config.ForgetAfter, Stateless: n.config.stateless(),
+		StartedAt: n.clock.openedAt, ScanInterval: DefaultScanInterval, ForgetAfter: n.config.ForgetAfter,
 		Active:     func(m *feature.Map) bool { return n.maps.role(m.MapConfig) == RoleActive },
 		WasStandby: func(m *feature.Map) bool { return n.maps.bindingOf(m).wasStandby() },
 		Refills:    func(m *feature.Map) bool { return n.maps.bindingOf(m).refills },

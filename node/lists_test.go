@@ -73,6 +73,7 @@ func TestTombstonesWaitForStateless(t *testing.T) {
 		shape                mapwatch.Shape
 		options              node.MapOptions
 		state, leave, remove bool
+		lost                 bool // lost means that the state directory is empty when the host returns.
 		longer               time.Duration
 		tombstones, warnings int
 	}{
@@ -81,6 +82,7 @@ func TestTombstonesWaitForStateless(t *testing.T) {
 		{name: "left", leave: true, warnings: 1},
 		{name: "removed", remove: true, warnings: 1},
 		{name: "with state", state: true},
+		{name: "state lost", state: true, lost: true, warnings: 1},
 		{name: "owners", options: node.MapOptions{Deletes: node.DeletesNewest}},
 		{name: "LRU", shape: mapwatch.Shape{Type: "lru_hash"}},
 	} {
@@ -111,13 +113,13 @@ func TestTombstonesWaitForStateless(t *testing.T) {
 				if m := s.Maps[0]; m.Tombstones != test.tombstones || m.HeldBackBy != "" || !s.InSync {
 					t.Errorf("%d tombstones, want %d; held back by %q, in sync %t", m.Tombstones, test.tombstones, m.HeldBackBy, s.InSync)
 				}
-				if advice := strings.Join(finding.Advice(s, time.Now()), "\n"); strings.Contains(advice, "--state-dir") == test.state {
-					t.Errorf("advice %q", advice)
-				}
 
 				away.Member.Write(t, 100, 100)
 				if away.Config.Transport, err = a.Rig.Net.Listen(away.Addr); err != nil {
 					t.Fatal(err)
+				}
+				if test.lost {
+					away.Config.StateDir = t.TempDir()
 				}
 				away.Member = a.Rig.Start(away.Config, away.Kernel, away.Map)
 				nodetest.Pass(30 * time.Second)

@@ -102,7 +102,8 @@ type Node struct {
 }
 
 // New opens the maps, starts capture and binds the address. It sends nothing; Run does. It
-// blocks for up to 5 s if the kernel is slow to attach the hooks.
+// blocks for up to 5 s if the kernel is slow to attach the hooks. It refuses a Config that has
+// neither Keyring nor Insecure, or neither StateDir nor StateFS.
 //
 // Errors wrap ErrConfig, a sentinel of mapwatch (ErrNotFound, ErrNotMap, ErrType,
 // ErrPermission, ErrUnsupported, …) or one of gossip (ErrAddressInUse). The caller must
@@ -110,7 +111,7 @@ type Node struct {
 func New(config Config) (_ *Node, err error) {
 	given := config.clone()
 	config.Maps = option.ReadProfiles(config.Maps)
-	if err := config.Validate(); err != nil {
+	if err := errors.Join(config.Validate(), config.checkProtection()); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
 	}
 	here, elsewhere := option.InForce(config.Maps, config.Node)
@@ -219,7 +220,7 @@ func (n *Node) resumed() bool {
 //
 // Run returns ErrStuck if the event loop made no progress for 30 to 40 s, or if the Node has not
 // stopped 9 s after the end of ctx. The goroutines that hang are still there then. Log
-// their stacks and end the process. With a state directory, no entry is lost.
+// their stacks and end the process. No entry is lost.
 func (n *Node) Run(ctx context.Context) error {
 	if !n.begun.CompareAndSwap(false, true) {
 		return ErrStopped
@@ -312,8 +313,7 @@ func (n *Node) leave() {
 		}
 	})
 	_ = n.loop.Call(ctx, func() {
-		n.progress.stateless = n.progress.stateless || n.disk.broken() != "" // The next run will not know the latest versions.
-		n.progress.leave(n.retired.Load())                                   // the last exchange with another member sends this
+		n.progress.leave(n.retired.Load(), n.disk.keepsState()) // the last exchange with another member sends this
 	})
 	if err := n.cluster.Leave(ctx); err != nil {
 		n.log.Warn("leave cluster", "error", err)

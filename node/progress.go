@@ -54,25 +54,25 @@ type progress struct {
 	self        string
 	minAge      time.Duration // Config.TombstoneMinAge
 	forgetAfter time.Duration
-	stateless   bool // there is no state directory
 
 	promise        int64    // promise is this member's watermark, a wall time: no further change gets an older timestamp.
 	promisedAt     int64    // boot: when promise was last computed
 	unreachedSeeds []string // seeds that have not answered yet and block tombstones
 	ticks          int
-	returning      bool // this member is stopping, and is expected back
+	forgetful      bool // forgetful means that this member is stopping, and is expected back without its state.
 }
 
 // resume restores the watermark that the earlier run published for a map, so that this run gives no change an older timestamp.
 func (pr *progress) resume(b *binding) {
+	b.resumed = true
 	pr.promise = max(pr.promise, b.State.Store.Progress().Has(pr.self))
 	b.State.Stamps.SetWatermark(pr.promise)
 }
 
 // leave records that the other members need no longer keep tombstones for this member, except for the maps that askToWait
 // selects. Every local change must have been merged before the call.
-func (pr *progress) leave(forGood bool) {
-	pr.returning = !forGood
+func (pr *progress) leave(forGood, keepsState bool) {
+	pr.forgetful = !forGood && !keepsState
 	pr.promise = max(pr.promise, pr.clock.wall(pr.clock.now()))
 	for b := range pr.maps.stores() {
 		p := b.State.Store.Progress()
@@ -85,7 +85,7 @@ func (pr *progress) leave(forGood bool) {
 
 // askToWait asks the other members to keep the tombstones of a map, if this member is stopping and its next run needs them.
 func (pr *progress) askToWait(b *binding) {
-	if pr.returning && pr.stateless && b.State.List.NeedsTombstones() {
+	if pr.forgetful && b.State.List.NeedsTombstones() {
 		b.State.Store.Progress().StopStateless(pr.self)
 	}
 }
@@ -271,12 +271,12 @@ func (pr *progress) learn(b *binding, r crdt.Report, complete bool) {
 // saved state, and the report shows that the cluster has collected tombstones from after the earlier run's last watermark. The
 // cluster does that only when no member waits for this one.
 func (pr *progress) warnOfForgotten(b *binding, r crdt.Report) {
-	if b.forgotten || !pr.stateless || !b.State.List.NeedsTombstones() || !b.State.List.HasPreexisting() {
+	if b.forgotten || b.resumed || !b.State.List.NeedsTombstones() || !b.State.List.HasPreexisting() {
 		return
 	}
 	if has := r.Has(pr.self); has > 0 && has < min(r.Floor, pr.clock.wall(pr.clock.openedAt)) {
 		b.forgotten = true
-		f := finding.Finding{Map: b.Name, Remedy: "check the map, and give --state-dir DIR",
+		f := finding.Finding{Map: b.Name, Remedy: "check the map, and keep the state directory as long as the map",
 			Evidence: "map " + b.Name + ": this agent has returned without state, and the other members have forgotten the deletes of its absence, " +
 				"so deleted entries can come back, or this host's new ones be lost"}
 		pr.board.Report(finding.CodeForgottenDeletes.With(f), "absent_since", time.Unix(0, has).UTC())

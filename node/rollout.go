@@ -19,7 +19,7 @@ import (
 // hosts tend to have these problems together, and no restart fixes them.
 //
 // A roll-out also waits while the configuration has dropped a map of the earlier run, and has a new
-// target that no member has found. That needs StateDir.
+// target that no member has found.
 func (n *Node) ReadyForRollout(ctx context.Context) (bool, []string) {
 	return finding.Of(n.facts(ctx)).Verdict(finding.BlocksRollout)
 }

@@ -255,7 +255,6 @@ func (n *Node) StatusWithin(ctx context.Context, age time.Duration) (Status, err
 	s.Node, s.Cluster, s.Version, s.Started = n.config.Node, n.config.Cluster, n.config.Version, n.started
 	s.Address, s.AddressFrom = n.Address()
 	s.Encrypted, s.Refused = len(n.config.Keyring) > 0, n.cluster.RefusedSenders()
-	s.Stateless = n.config.stateless()
 	s.Members, s.Stopped, s.Network = n.Members(), append([]string{}, n.cluster.Stopped()...), n.cluster.Stats()
 	s.Within = age.Seconds()
 	inspect.MarkUnproven(s.Members, outdated)

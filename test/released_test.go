@@ -240,6 +240,11 @@ var onPurpose = map[string]string{
 	"method (schema.Interfaces).Indexes() map[string]int":                         "it also returns the second names",
 	"method (schema.Interfaces).Update(map[string]int) (schema.Interfaces, bool)": "it also takes the second names",
 
+	"field status.Status.Stateless bool":                "every agent has a state directory",
+	"promoted field api.Status.Stateless bool":          "likewise",
+	"promoted field metrics.Observation.Stateless bool": "likewise",
+	"/v1/status: stateless":                             "likewise; the name was there only if true",
+
 	"agent: exit code 1  failed while running": "an address or a directory in use ended with 2, after which systemd never tried again",
 	"status: exit code 0  answered":            "it was 0 when hosts had different maps",
 	"status: exit code 1  no agent answered":   "it is 1 if members are not in sync, too",

@@ -41,7 +41,6 @@ const (
 	CodeFirstRead              Code = "first-read"
 	CodeForgottenDeletes       Code = "forgotten-deletes"
 	CodeKeyringNotApplied      Code = "keyring-not-applied"
-	CodeKeyringReadable        Code = "keyring-readable"
 	CodeKeyringUnusable        Code = "keyring-unusable"
 	CodeKeysReleased           Code = "keys-released"
 	CodeLateScans              Code = "late-scans"
@@ -106,7 +105,6 @@ const (
 	codeSplit           Code = "split"
 	codeStaleMap        Code = "stale-map"
 	codeStateDir        Code = "state-dir"
-	codeStateless       Code = "stateless"
 	codeUndoneDeletes   Code = "undone-deletes"
 	codeUnencrypted     Code = "unencrypted"
 	codeUnfit           Code = "unfit"
@@ -138,7 +136,6 @@ var codeTraits = map[Code]trait{
 	CodeFirstRead:              harmless,
 	CodeForgottenDeletes:       plain,
 	CodeKeyringNotApplied:      plain,
-	CodeKeyringReadable:        harmless,
 	CodeKeyringUnusable:        plain,
 	CodeKeysReleased:           harmless,
 	CodeLateScans:              harmless,
@@ -197,7 +194,6 @@ var codeTraits = map[Code]trait{
 	codeSplit:           quiet,
 	codeStaleMap:        quiet,
 	codeStateDir:        quiet,
-	codeStateless:       harmless | quiet,
 	codeUndoneDeletes:   plain,
 	codeUnencrypted:     harmless | quiet,
 	codeUnfit:           quiet,

@@ -92,7 +92,7 @@ func Of(facts Facts) List {
 	c.fitness()
 	if len(c.Members) > 0 && !c.Encrypted && isExposed(c.Members[0]) {
 		c.add(Finding{code: codeUnencrypted, Kind: Encryption, Evidence: "traffic is not encrypted, and anyone who can send to this host can write into its maps",
-			Remedy: "give all members one --keyring ('mapgossip keygen')"})
+			Remedy: "give all members one --keyring ('mapgossip keygen'), and remove --insecure"})
 	}
 	c.roles()
 	c.redundancy()

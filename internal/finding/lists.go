@@ -24,9 +24,6 @@ func (c *collector) lossRisks() {
 			c.add(CounterFell(m.Name, c.Node))
 		}
 	}
-	if c.Stateless {
-		c.add(Finding{code: codeStateless, Kind: notice, Evidence: "this agent keeps no state, so a restart can undo writes and deletes", Remedy: "give it --state-dir DIR"})
-	}
 }
 
 // LoadRefused returns the finding that the agent has refused the last load of a map.

@@ -76,12 +76,12 @@ func TestNoticeDoesNotExplainWaiting(t *testing.T) {
 func TestSettingsAreNotices(t *testing.T) {
 	onlyNotice(t, status.MapStatus{MissesRenewals: true})
 	onlyNotice(t, status.MapStatus{CounterFell: true})
-	s := status.Status{Ready: true, InSync: true, Stateless: true, Unshared: []string{"map ports is not replicated"},
+	s := status.Status{Ready: true, InSync: true, Unshared: []string{"map ports is not replicated"},
 		Members: []status.Member{{Self: true, InSync: true, Addr: "192.0.2.1:7946"}},
 		Maps:    []status.MapStatus{{Name: "limits", Bound: true, LoadRefused: now}}}
 	advice, notices := Advice(s, now), Notices(s)
 	faults := slices.DeleteFunc(slices.Clone(advice), func(line string) bool { return slices.Contains(notices, line) })
-	if len(notices) != 3 || len(advice) != 4 || len(faults) != 1 || !strings.Contains(faults[0], "load was refused") {
+	if len(notices) != 2 || len(advice) != 3 || len(faults) != 1 || !strings.Contains(faults[0], "load was refused") {
 		t.Errorf("the advice is %q and the notices are %q", advice, notices)
 	}
 }

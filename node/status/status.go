@@ -36,7 +36,6 @@ type Status struct {
 	Unshared      []string     `json:"unshared"`                 // what the programs of these maps need on another host, and the configuration lacks. Only agents that may read programs know all of it
 	Refused       []string     `json:"refused"`                  // hosts whose packets or streams were refused within the last minute, and why; senders can be forged
 	StateError    string       `json:"state_error"`              // why the state directory does not keep the state
-	Stateless     bool         `json:"stateless,omitempty"`      // the agent has no state directory
 	Within        float64      `json:"within_seconds,omitempty"` // the verdicts rest on evidence of at most this age; 0: on the usual evidence
 	RolloutHold   string       `json:"rollout_hold,omitempty"`   // why a roll-out must wait although this member may be ready
 	Encrypted     bool         `json:"encrypted"`                // there is a keyring, so members encrypt what they send

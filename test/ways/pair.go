@@ -14,6 +14,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/node/state/fakefs"
 )
 
 const (
@@ -69,7 +70,9 @@ func (p *pair) start(ctx context.Context, target func(*trial) string) error {
 	config := node.DefaultConfig()
 	config.Bind = netip.MustParseAddrPort("127.0.0.1:0")
 	config.SyncInterval = time.Second
+	config.Keyring = [][]byte{make([]byte, 32)}
 	theirs := config
+	config.StateFS = fakefs.New().Mount()
 	config.ScanInterval, theirs.ScanInterval = p.interval, rarely
 	for _, c := range p.maps {
 		where := c.pin

@@ -16,6 +16,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/node/state/fakefs"
 )
 
 // errNotSupp is ENOTSUPP, an internal error of the kernel that bpf(2) returns.
@@ -154,6 +155,8 @@ func (k refusedType) try() Cell {
 	config := node.DefaultConfig()
 	config.Node, config.Bind = "ours", netip.MustParseAddrPort("127.0.0.1:0")
 	config.Maps = []node.MapConfig{{Name: "try", Target: fmt.Sprintf("id:%d", id)}}
+	config.Keyring = [][]byte{make([]byte, 32)}
+	config.StateFS = fakefs.New().Mount()
 	n, err := node.New(config)
 	if err == nil {
 		return cell(Unknown, fmt.Sprintf("a member took it: %v", n.Close()))

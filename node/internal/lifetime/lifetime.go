@@ -22,7 +22,6 @@ type Config struct {
 	// ForgetAfter is how long the owner of a connection may be absent before it counts as gone. The
 	// cleanup of any host may then delete its connections.
 	ForgetAfter time.Duration
-	Stateless   bool // The agent has no state directory.
 
 	// Active reports whether this host has the active role for a map with apply=takeover.
 	Active func(*feature.Map) bool
@@ -70,7 +69,7 @@ func New(host feature.Host, c Config) *Lifetime {
 	}
 	l.Timers = &timers{host, l.links, c.Active}
 	l.References = &referenceCounter{host, l.links, make(map[*feature.Map]*references)}
-	l.Preexisting = &preexisting{host: host, scan: c.Scanner.Start, wasStandby: c.WasStandby, refills: c.Refills, stateless: c.Stateless,
+	l.Preexisting = &preexisting{host: host, scan: c.Scanner.Start, wasStandby: c.WasStandby, refills: c.Refills,
 		living: func(name string) map[string]int64 { alive, _ := c.Cluster().Taking(name); return alive }}
 	return l
 }

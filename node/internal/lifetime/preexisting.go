@@ -27,7 +27,6 @@ type preexisting struct {
 	living     func(name string) map[string]int64 // living returns the other living members that have the named map.
 	wasStandby func(*feature.Map) bool
 	refills    func(*feature.Map) bool
-	stateless  bool // The agent has no state directory.
 	maps       map[*feature.Map]*preexistingMap
 }
 
@@ -171,9 +170,6 @@ func (f *preexisting) logPreexisting(m *feature.Map, o reconcile.Overrides, repo
 	}
 	text := "entries of other members have overwritten or deleted elements that were in the map before the agent started; " +
 		"to keep this host's values, write them again now, while the agent runs"
-	if f.stateless {
-		text += "; the agent started without --state-dir: give --state-dir DIR, and a restart keeps what programs wrote meanwhile"
-	}
 	f.host.Log.Warn(text, "map", m.Name, "elements", changed, "overwritten", o.Preexisting.Overwritten, "without_evidence", o.Guessed,
 		"deleted", o.Preexisting.Deleted, "added", o.Preexisting.Added)
 }

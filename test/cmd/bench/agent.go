@@ -15,6 +15,7 @@ import (
 
 	"github.com/cilium/ebpf"
 
+	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/test/drive"
 )
@@ -76,6 +77,10 @@ func (a *Agent) Start(args AgentArgs, address *string) (err error) {
 			return err
 		}
 		config.Kernel = a.driven
+	} else if args.Keyring == nil { // Only a Node that is given its Kernel may leave out the cost of key and state.
+		if config.Kernel, err = mapwatch.OpenHost(); err != nil {
+			return err
+		}
 	}
 	var ctx context.Context
 	ctx, a.stop = context.WithCancel(context.Background())

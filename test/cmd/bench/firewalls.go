@@ -34,6 +34,11 @@ type replicator struct {
 func bpfFirewalls(t *topology, replicate bool) (replicator, error) {
 	var agents [2]*process
 	var seed string
+	states, err := os.MkdirTemp("", "bench-state")
+	if err != nil {
+		return replicator{}, err
+	}
+	t.onClose(func() { os.RemoveAll(states) })
 	for i, host := range t.hosts {
 		if err := host.do(func() error {
 			target, err := attachFirewall(t)
@@ -45,7 +50,7 @@ func bpfFirewalls(t *topology, replicate bool) (replicator, error) {
 			}
 			t.onClose(agents[i].kill)
 			args := AgentArgs{Node: fmt.Sprint("host", i), Bind: syncAddress(i), Target: target, Join: seed, Exchanges: true}
-			return agents[i].call("Agent.Start", args, &seed)
+			return agents[i].call("Agent.Start", args.installed(states), &seed)
 		}); err != nil {
 			return replicator{}, err
 		}

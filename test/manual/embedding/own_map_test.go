@@ -41,6 +41,7 @@ func newNode(t *testing.T, name, stateDir string, maps []mapgossip.MapConfig, se
 	t.Helper()
 	config := mapgossip.DefaultConfig()
 	config.Node, config.StateDir, config.Maps, config.Join = name, stateDir, maps, seeds
+	config.Keyring = [][]byte{make([]byte, 32)}
 	config.Bind = netip.MustParseAddrPort("127.0.0.1:0")
 	n, err := mapgossip.New(config)
 	check(t, err)
@@ -106,7 +107,7 @@ func TestOwnMap(t *testing.T) {
 	}
 
 	remote, maps := newFlows(t)
-	serve(t, newNode(t, "lb-2", "", maps, n.Members()[0].Addr), "")
+	serve(t, newNode(t, "lb-2", t.TempDir(), maps, n.Members()[0].Addr), "")
 	if !has(remote, 1, flow{7, 0}) {
 		t.Fatal("the second member is ready without the cluster's entry")
 	}
@@ -167,7 +168,7 @@ func TestServeFails(t *testing.T) {
 		{"127.0.0.1:0", "group:", mapgossip.ErrConfig},
 		{taken.Addr().String(), "root", unix.EADDRINUSE},
 	} {
-		n := newNode(t, "lb-1", "", maps)
+		n := newNode(t, "lb-1", t.TempDir(), maps)
 		if err := mapgossip.Serve(ctx, n, test.address, test.operator); !errors.Is(err, test.want) {
 			t.Errorf("%+v: %v", test, err)
 		}
