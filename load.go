@@ -2,9 +2,10 @@ package mapgossip
 
 import "github.com/mapgossip/mapgossip/internal/config"
 
-// LoadConfig reads a configuration file as "mapgossip agent --config" does, with the same defaults
-// and error messages. It ignores the MAPGOSSIP_* environment variables. The file may omit "maps" if
-// the caller adds to Config.Maps. New applies the profiles and reads the types that the maps name.
+// LoadConfig reads a configuration file as "mapgossip agent --config" does, with the same error
+// messages. It ignores the MAPGOSSIP_* environment variables. The defaults are the agent's, except
+// that "keyring" and "state-dir" have none. The file may omit these two and "maps" if the caller sets
+// them in the Config. New applies the profiles and reads the types that the maps name.
 //
 // If the file names a keyring, LoadConfig reads the keys, and sets Config.KeepKeyring to save rotated
 // keys in that keyring file. Relative paths start at the working directory. Config.Logger is
@@ -21,8 +22,9 @@ func LoadConfig(path string) (Config, error) { return config.LoadNode(path) }
 // each line, with # for comments. The first key encrypts. To keep rotated keys across a restart, also
 // set Config.KeepKeyring, or use LoadConfig.
 //
-// The error matches ErrConfig, names each invalid line, and never contains a key.
+// LoadKeyring refuses a file that every user can read. The error matches ErrConfig, names each
+// invalid line, and never contains a key.
 func LoadKeyring(path string) ([][]byte, error) {
-	keys, err := config.ReadKeyring(path)
+	keys, err := config.ReadPrivateKeyring(path)
 	return keys, config.Usage(err)
 }

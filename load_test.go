@@ -102,3 +102,17 @@ func TestLoadUnusableFiles(t *testing.T) {
 		t.Errorf("invalid key: %v", err)
 	}
 }
+
+func TestLoadRefusesKeyThatEveryUserCanRead(t *testing.T) {
+	keyring := tempFile(t, "QUFBQUFBQUFBQUFBQUFBQQ==\n")
+	if err := os.Chmod(keyring, 0o644); err != nil {
+		t.Fatal(err)
+	}
+	_, ofKeyring := mapgossip.LoadKeyring(keyring)
+	_, ofConfig := mapgossip.LoadConfig(tempFile(t, "keyring: "+keyring))
+	for _, err := range []error{ofKeyring, ofConfig} {
+		if !errors.Is(err, mapgossip.ErrConfig) || !strings.Contains(err.Error(), "chmod 600") {
+			t.Errorf("error %v", err)
+		}
+	}
+}

@@ -61,8 +61,11 @@ join: [lb-1.example, lb-2.example]
 # Where this host is. A change crosses the link to another zone once.
 #zone: east
 
-# The same keys on all members, mode 0600: mapgossip keygen > /etc/mapgossip/keyring
+# The same keys on all members: mapgossip keygen > /etc/mapgossip/keyring
 keyring: /etc/mapgossip/keyring
+
+# Permits a start without a key. Anyone who reaches the port can then read and write all maps.
+#insecure: false
 
 # Where to listen. Default: all addresses.
 #bind: 192.0.2.1:7946

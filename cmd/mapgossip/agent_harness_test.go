@@ -49,7 +49,7 @@ func startAgentLogging(t *testing.T, stderr *os.File, env []string, name string,
 	}
 	p.command = exec.Command(program, append([]string{"agent", "--node", name, "--bind", p.bind, "--http", p.http.String(),
 		"--scan-interval", "50ms", "--sync-interval", "300ms"}, args...)...)
-	p.command.Env = append([]string{asProgram + "=1"}, env...)
+	p.command.Env = programEnv(env...)
 	if stderr != nil {
 		p.command.Stderr = stderr
 	}

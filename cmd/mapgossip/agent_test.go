@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"os"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -192,7 +193,7 @@ func TestLeaveOverHTTP(t *testing.T) {
 	dir := need.BPFFS(t)
 	pinMap(t, filepath.Join(dir, "flows"), 8)
 	p := startAgent(t, "a", "--map", filepath.Join(dir, "flows"))
-	p.wantStatus(t, "runs", func(s node.Status) bool { return s.Ready && !s.Encrypted })
+	p.wantStatus(t, "runs", func(s node.Status) bool { return s.Ready })
 	if _, err := p.ask().Config(t.Context()); err != nil {
 		t.Error(err)
 	}
@@ -201,5 +202,72 @@ func TestLeaveOverHTTP(t *testing.T) {
 	}
 	if p.WantStopped(t) {
 		p.WaitLog(t, "agent has left the cluster")
+	}
+}
+
+func TestAgentWithoutKeyDoesNotStart(t *testing.T) {
+	places := testPlaces()
+	r := invoke(t, nil, "agent", "--map", "/sys/fs/bpf/flows")
+	if r.code != exitUsage || !strings.Contains(r.stderr, "mapgossip keygen > "+places.Keyring) {
+		t.Errorf("%+v", r)
+	}
+	if _, err := os.Stat(places.Keyring); err == nil {
+		t.Error("the agent has created a key")
+	}
+}
+
+// TestAgentsWithDefaults: agents without options encrypt, keep out an agent without their key, and keep the
+// writes of a downtime. Only the command leave discards their state.
+func TestAgentsWithDefaults(t *testing.T) {
+	t.Parallel()
+	dir := need.BPFFS(t)
+	mapOfA := pinMap(t, dir+"/a", 8)
+	mapOfB := pinMap(t, dir+"/b", 8)
+	mapOfStranger := pinMap(t, dir+"/stranger", 8)
+	put := func(m *ebpf.Map, key uint32, value uint64) {
+		if err := m.Put(key, value); err != nil {
+			t.Fatal(err)
+		}
+	}
+	a := startAgent(t, "a", "--map", "flows="+dir+"/a")
+	bind := freePort(t)
+	startB := func() *process {
+		return startAgent(t, "b", "--map", "flows="+dir+"/b", "--join", a.bind, "--bind", bind)
+	}
+	b := startB()
+	b.wantStatus(t, "in sync with a", func(s node.Status) bool { return s.Encrypted && s.InSync && len(s.Members) == 2 })
+	put(mapOfStranger, 9, 9)
+	startAgent(t, "stranger", "--map", "flows="+dir+"/stranger", "--join", a.bind, "--insecure")
+	a.wantStatus(t, "has refused the stranger", func(s node.Status) bool { return len(s.Refused) > 0 })
+
+	put(mapOfA, 1, 1)
+	put(mapOfA, 2, 1)
+	wantContent(t, "a's writes are in b", mapOfB, map[uint32]uint64{1: 1, 2: 1})
+	b.Stop(t)
+	put(mapOfB, 2, 2)
+	if err := mapOfB.Delete(uint32(1)); err != nil {
+		t.Fatal(err)
+	}
+	b = startB()
+	wantContent(t, "the writes of b's downtime are in a", mapOfA, map[uint32]uint64{2: 2})
+	wantContent(t, "the stranger has got nothing", mapOfStranger, map[uint32]uint64{9: 9})
+
+	stateOfB := filepath.Join(testPlaces().Loopback, bind)
+	second := invoke(t, nil, "agent", "--map", dir+"/b", "--capture", "scan", "--bind", bind)
+	if second.code == exitOK || !strings.Contains(second.stderr, stateOfB) || !strings.Contains(second.stderr, "state-dir") {
+		t.Errorf("a second agent for that directory: %+v", second)
+	}
+
+	named := t.TempDir()
+	c := startAgent(t, "c", "--map", "flows="+dir+"/none", "--state-dir", named)
+	for state, p := range map[string]*process{stateOfB: b, named: c} {
+		p.wantStatus(t, "answers", func(node.Status) bool { return true })
+		if r := invoke(t, nil, "leave", "--http", p.http.String()); r.code != exitOK {
+			t.Fatalf("leave: %+v", r)
+		}
+		p.WantExit(t, exitOK)
+		if files, _ := os.ReadDir(state); (len(files) > 0) != (state == named) {
+			t.Errorf("after leave, %s has %v", state, files)
+		}
 	}
 }

@@ -92,7 +92,7 @@ func TestAskFaults(t *testing.T) {
 		wantResult(t, invoke(t, nil, "maps", "--http", test.at), result{1, "", want})
 	}
 	var stdout, stderr strings.Builder
-	if code := run(cancelled(t), []string{"maps", "--http", nobody}, nil, &stdout, &stderr); code != 1 || stderr.String() != "mapgossip: interrupted before the agent at "+nobody+" answered\n" {
+	if code := run(cancelled(t), []string{"maps", "--http", nobody}, nil, testPlaces(), &stdout, &stderr); code != 1 || stderr.String() != "mapgossip: interrupted before the agent at "+nobody+" answered\n" {
 		t.Errorf("interrupted: %d %s", code, stderr.String())
 	}
 }

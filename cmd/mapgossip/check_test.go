@@ -78,13 +78,13 @@ func TestFaultsAtStart(t *testing.T) {
 		want []string // a pattern a line
 	}{
 		"port taken":        {[]string{"--map", good, "--bind", busy}, 1, []string{".*" + regexp.QuoteMeta(busy) + ".*another process has this port.*"}},
-		"address not up":    {[]string{"--map", good, "--bind", "192.0.2.1:1"}, 1, []string{".*192.0.2.1:1.*no interface of this host.*"}},
+		"address not up":    {[]string{"--map", good, "--bind", "192.0.2.1:1", "--insecure"}, 1, []string{".*192.0.2.1:1.*no interface of this host.*"}},
 		"HTTP taken":        {[]string{"--map", good, "--http", busy}, 1, []string{"listen on --http " + regexp.QuoteMeta(busy) + ": another process has this address: .*"}},
 		"HTTP not up":       {[]string{"--map", good, "--http", "192.0.2.1:1"}, 1, []string{"listen on --http 192.0.2.1:1: this host does not have this address: .*"}},
 		"HTTP name unknown": {[]string{"--map", good, "--http", "host.invalid:1"}, 1, []string{"listen on --http host.invalid:1: the name host.invalid does not resolve .*"}},
 		"socket taken":      {[]string{"--map", good, "--http", "unix:" + files + "/socket"}, 1, []string{"listen on --http unix:.*/socket: another process answers there: .*"}},
 		"metrics taken":     {[]string{"--map", good, "--metrics", busy}, 1, []string{"listen on --metrics " + regexp.QuoteMeta(busy) + ": another process has this address: give another, or --metrics '' .*"}},
-		"state in use":      {[]string{"--map", good, "--state-dir", files}, 1, []string{".*lock state directory .*: another agent uses it; .*"}},
+		"state in use":      {[]string{"--map", good, "--state-dir", files}, 1, []string{".*lock state directory .*: another agent uses it; .*state-dir"}},
 
 		"unknown ID":         {[]string{"--map", "a=id:4294967295"}, 2, []string{`map a: open map id:4294967295: .*`}},
 		"program":            {[]string{"--map", program}, 2, []string{`map program: open map \S+/program: .*not a BPF map.*`}},
@@ -96,7 +96,7 @@ func TestFaultsAtStart(t *testing.T) {
 		"target":             {[]string{"--map", "a=flows"}, 2, []string{`map a: .*flows.*`}},
 		"two at once":        {[]string{"--map", program, "--map", perCPU}, 2, []string{"map program: .*", "map percpu: .*"}},
 		"one map twice":      {[]string{"--map", good, "--map", "b=" + dir + "/../bpf/good"}, 2, []string{"map b: configuration: maps good and b are one and the same kernel map [0-9]+: .*"}},
-		"state is a file":    {[]string{"--map", good, "--state-dir", file}, 2, []string{".*" + file + ".*not a directory: name a directory that this user can write"}},
+		"state is a file":    {[]string{"--map", good, "--state-dir", file}, 2, []string{".*" + file + ".*not a directory: set state-dir to a directory that this user can write"}},
 		"socket is a file":   {[]string{"--map", good, "--http", "unix:" + file}, 2, []string{"listen on --http unix:.*/file: the file is there and is no socket: .*"}},
 		"socket nowhere":     {[]string{"--map", good, "--http", "unix:" + files + "/none/socket"}, 2, []string{"listen on --http unix:.*: no such file or directory: .*"}},
 		"no configuration":   {[]string{"--config", files + "/none"}, 2, []string{"read configuration .*/none: no such file or directory"}},
@@ -232,7 +232,7 @@ maps:
 	}
 	text := regexp.MustCompile(`(?m)\(.*\)$|because .*`).ReplaceAllString(r.stdout, "WHAT")
 	text = regexp.MustCompile(`127[.\d]+:\d+`).ReplaceAllString(text, "PORT")
-	golden(t, "check-options.txt", strings.NewReplacer(file, "FILE", dir, "DIR").Replace(text))
+	golden(t, "check-options.txt", strings.NewReplacer(file, "FILE", dir, "DIR", testPlaces().Loopback, "LOOPBACK").Replace(text))
 }
 
 func TestCheck(t *testing.T) {
@@ -254,7 +254,7 @@ func TestCheck(t *testing.T) {
 		}
 		text := regexp.MustCompile(`\(.*\) at present`).ReplaceAllString(r.stdout, "(WHY) at present")
 		text = regexp.MustCompile(`because .*`).ReplaceAllString(text, "because WHY")
-		text = strings.NewReplacer(dir, "DIR", port, "PORT", fmt.Sprintf("id %d", id), "id N").Replace(text)
+		text = strings.NewReplacer(dir, "DIR", testPlaces().Loopback, "LOOPBACK", port, "PORT", fmt.Sprintf("id %d", id), "id N").Replace(text)
 		golden(t, "check.txt", text)
 	}
 
@@ -285,8 +285,9 @@ func TestCheckResult(t *testing.T) {
 		want string
 	}{
 		{[]string{"MAPGOSSIP_KEYRING=" + keyring}, `off\nresult +ready to run; nothing`},
-		{nil, `off\nresult +ready to run, WITHOUT ENCRYPTION; nothing`},
-		{[]string{"MAPGOSSIP_KEY_RING=" + keyring}, `(?s)warning +MAPGOSSIP_KEY_RING is ignored.*\nresult +ready to run, WITHOUT ENCRYPTION, with 1 warning above; nothing`},
+		{nil, `off\nresult +ready to run; nothing`},
+		{[]string{"MAPGOSSIP_INSECURE=true"}, `off\nresult +ready to run, WITHOUT ENCRYPTION; nothing`},
+		{[]string{"MAPGOSSIP_INSECURE=true", "MAPGOSSIP_KEY_RING=" + keyring}, `(?s)warning +MAPGOSSIP_KEY_RING is ignored.*\nresult +ready to run, WITHOUT ENCRYPTION, with 1 warning above; nothing`},
 		{[]string{"MAPGOSSIP_KEYRING=" + keyring, "MAPGOSSIP_STATEDIR=x", "MAPGOSSIP_SONE=x"}, `result +ready to run, with 2 warnings above; nothing`},
 	} {
 		r := invoke(t, c.env, "agent", "--check", "--log-level", "error", "--node", "n", "--bind", freePort(t), "--http", "", "--capture", "scan", "--map", pin)

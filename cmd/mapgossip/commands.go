@@ -64,8 +64,9 @@ func commands() []command {
 }
 
 // run is the program without its process. args lack the program's name, env is as
-// os.Environ returns it. run returns the exit code, soon after ctx ends.
-func run(ctx context.Context, args, env []string, stdout, stderr io.Writer) int {
+// os.Environ returns it, and places are an agent's default files. run returns the exit code, soon
+// after ctx ends.
+func run(ctx context.Context, args, env []string, places config.Places, stdout, stderr io.Writer) int {
 	if len(args) == 0 {
 		fmt.Fprint(stderr, helpPage(""))
 		return exitUsage
@@ -93,6 +94,7 @@ func run(ctx context.Context, args, env []string, stdout, stderr io.Writer) int 
 			continue
 		}
 		c := newCall(name, config.EnvironmentOf(env), stdout, stderr)
+		c.SetPlaces(places)
 		err := c.parse(args)
 		if errors.Is(err, pflag.ErrHelp) {
 			fmt.Fprint(stdout, helpPage(name))

@@ -21,6 +21,7 @@ const (
 func mainThatHangs() {
 	os.Exit(interruptible(stopSignals(), os.Stderr, func(ctx context.Context) int {
 		c := newCall("agent", config.EnvironmentOf(os.Environ()), os.Stdout, os.Stderr)
+		c.SetPlaces(testPlaces())
 		if err := c.parse(os.Args[2:]); err != nil {
 			return report(os.Stderr, err)
 		}

@@ -31,11 +31,34 @@ func TestMain(m *testing.M) {
 	}}
 	switch os.Getenv(asProgram) {
 	case "1":
-		main()
+		os.Exit(runProcess(testPlaces()))
 	case hangingProgram:
 		mainThatHangs()
 	}
-	os.Exit(m.Run())
+	root, err := os.MkdirTemp("", "mapgossip-places")
+	if err != nil {
+		panic(err)
+	}
+	defer os.RemoveAll(root)
+	os.Setenv(placesRoot, root)
+	m.Run()
+}
+
+// placesRoot is the variable with the directory that stands for this machine's default key and state.
+const placesRoot = "TEST_PLACES"
+
+// testPlaces returns the defaults of the tests' agents.
+func testPlaces() config.Places {
+	root := os.Getenv(placesRoot)
+	if root == "" {
+		panic("this process needs the variables of programEnv")
+	}
+	return config.Places{Keyring: root + "/etc/keyring", State: root + "/state", Loopback: root + "/loopback"}
+}
+
+// programEnv returns the environment in which the test binary behaves as the program. Later variables win.
+func programEnv(more ...string) []string {
+	return append([]string{asProgram + "=1", placesRoot + "=" + os.Getenv(placesRoot)}, more...)
 }
 
 // result is the exit code and the output of the program.
@@ -48,7 +71,7 @@ type result struct {
 func invoke(t *testing.T, env []string, args ...string) result {
 	t.Helper()
 	var stdout, stderr bytes.Buffer
-	code := run(t.Context(), args, env, &stdout, &stderr)
+	code := run(t.Context(), args, env, testPlaces(), &stdout, &stderr)
 	return result{code, stdout.String(), stderr.String()}
 }
 

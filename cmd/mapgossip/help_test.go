@@ -98,7 +98,7 @@ func TestHelpWords(t *testing.T) {
 
 func TestAgentHelpBeginsWithMainFlags(t *testing.T) {
 	top, _, _ := strings.Cut(helpPage("agent"), "\nExample\n")
-	if !regexp.MustCompile(`\n  --map .*\n  --join .*\n  --state-dir .*\n  --keyring `).MatchString(top) {
+	if !regexp.MustCompile(`\n  --map .*\n  --join .*\n  --keyring `).MatchString(top) {
 		t.Errorf("the page begins with:\n%s", top)
 	}
 }

@@ -40,7 +40,7 @@ func TestKeygenMakesAKeyring(t *testing.T) {
 		t.Fatalf("keygen: %+v, %+v", first, second)
 	}
 	keys, err := config.ReadKeyring(writeFile(t, first.stdout+second.stdout, 0o600))
-	if err != nil || len(keys) != 2 || len(keys[0]) != generatedKeyBytes {
+	if err != nil || len(keys) != 2 || len(keys[0]) != 32 {
 		t.Fatalf("keys %d, error %v", len(keys), err)
 	}
 	if base64.StdEncoding.EncodeToString(keys[0])+"\n" != first.stdout {

@@ -116,7 +116,7 @@ func TestTakeoverIntoLists(t *testing.T) {
 			b.wantStatus(t, "has all entries", func(s node.Status) bool { return s.Maps[0].Held == all })
 			poll.Eventually(t, patience, "the active host is fit", func() error { return a.run(t, "status", "--self").err() })
 			check := exec.Command("/proc/self/exe", "agent", "--check", "--node", "c", "--bind", freePort(t), "--http", "", "--capture", "scan", "--map", standby.pin)
-			check.Env = []string{asProgram + "=1", unit.variable(t)}
+			check.Env = programEnv(unit.variable(t))
 			checked, err := check.CombinedOutput()
 			if err != nil || !strings.Contains(string(checked), remedy) {
 				t.Errorf("--check: %v\n%s", err, checked)

@@ -25,9 +25,14 @@ const (
 )
 
 func main() {
-	os.Exit(interruptible(stopSignals(), os.Stderr, func(ctx context.Context) int {
-		return run(ctx, os.Args[1:], os.Environ(), os.Stdout, os.Stderr)
-	}))
+	os.Exit(runProcess(config.PlacesOf(os.Geteuid(), config.EnvironmentOf(os.Environ()))))
+}
+
+// runProcess is run with the arguments, the files and the signals of this process.
+func runProcess(places config.Places) int {
+	return interruptible(stopSignals(), os.Stderr, func(ctx context.Context) int {
+		return run(ctx, os.Args[1:], os.Environ(), places, os.Stdout, os.Stderr)
+	})
 }
 
 func stopSignals() <-chan os.Signal {

@@ -14,7 +14,7 @@ func TestCheckOperators(t *testing.T) {
 	pin := need.BPFFS(t) + "/flows"
 	for operators, want := range map[string]string{
 		"":                    "every user of this host can",
-		"root,4711 group:0":   "ENCRYPTION; nothing",
+		"root,4711 group:0":   "1 map; nothing",
 		"root no-such-person": `operator "no-such-person" is unknown`,
 		"@adm":                "want USER or group:GROUP",
 	} {

@@ -160,7 +160,7 @@ func TestPutSaysWhenAnEntryExpires(t *testing.T) {
 	a := startRuleAgent(t, ruleForms)
 	for value, want := range map[string]string{"until=+48h10m": "expires in 2d0h", "until=0": ""} {
 		tty, shown := terminal(t)
-		run(t.Context(), []string{"put", "rules", "dst_port=443", value, "--http", a.http}, nil, tty, os.Stderr)
+		run(t.Context(), []string{"put", "rules", "dst_port=443", value, "--http", a.http}, nil, testPlaces(), tty, os.Stderr)
 		if screen := shown(); !strings.Contains(screen, want) || strings.Contains(screen, "expires") != (want != "") {
 			t.Errorf("%s on a terminal: %s", value, screen)
 		}

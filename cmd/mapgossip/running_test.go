@@ -33,8 +33,8 @@ func TestCheckBesideAnAgentOfAContainer(t *testing.T) {
 	p := startAgent(t, "lb-1", "--map", path)
 	p.WaitLog(t, "agent starts")
 	_, port, _ := strings.Cut(p.bind, ":")
-	c := exec.Command(p.command.Path, "agent", "--check", "--node", "lb-2", "--bind", "0.0.0.0:"+port, "--http", "", "--map", path)
-	c.Env = []string{asProgram + "=1"}
+	c := exec.Command(p.command.Path, "agent", "--check", "--node", "lb-2", "--bind", "0.0.0.0:"+port, "--http", "", "--map", path, "--insecure")
+	c.Env = programEnv()
 	c.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET}
 	if out, err := c.CombinedOutput(); err != nil || strings.Contains(string(out), "the agent that runs has it") {
 		t.Errorf("%v\n%s", err, out)

@@ -234,7 +234,7 @@ func TestStatusInterruptedInQuery(t *testing.T) {
 			<-r.Context().Done()
 		}))
 		var stdout, stderr strings.Builder
-		code := run(ctx, []string{"status", flag, "--wait", "10m", "--http", at}, nil, &stdout, &stderr)
+		code := run(ctx, []string{"status", flag, "--wait", "10m", "--http", at}, nil, testPlaces(), &stdout, &stderr)
 		if code != exitFailed || !strings.Contains(stdout.String(), want) || stderr.Len() > 0 {
 			t.Errorf("%s: exit code %d, output:\n%s%s", flag, code, &stdout, &stderr)
 		}

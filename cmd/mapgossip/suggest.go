@@ -157,22 +157,15 @@ func suggestionOf(p advisor.Proposal, shape mapwatch.Shape, w *sample.Watched) s
 	return s
 }
 
-// suggestedTop has the settings that only the user knows. They are comments, so that flags or another part of the file can give them.
-// Only operator is set, because its default admits every user.
+// suggestedTop names what only the user knows. It has only comments, so that flags or another part of the file can give the settings.
 const suggestedTop = `# This is a file for 'mapgossip agent --config'. Use the same file on all hosts.
 
 # Fill in the names or addresses of the hosts.
 #join: [lb-1.example, lb-2.example]
 
-# Without keys, anyone who reaches the port can write your maps. Write the output of
-# 'mapgossip keygen' to this file, with mode 0600, and copy the file to all hosts.
+# All hosts need the same key. Run 'mapgossip keygen > /etc/mapgossip/keyring' on one, and copy
+# that file to the others.
 #keyring: /etc/mapgossip/keyring
-
-# The agent needs this directory to remember versions and deletes over a restart.
-#state-dir: /var/lib/mapgossip
-
-# Only these users may command the agent and read the maps. Write a group as group:NAME.
-operator: [root]
 
 `
 

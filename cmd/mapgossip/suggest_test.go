@@ -165,7 +165,7 @@ func TestSuggestMaps(t *testing.T) {
 	for _, s := range f.Settings {
 		flags = append(flags, s.Flag)
 	}
-	if got := strings.Join(slices.Compact(flags), " "); len(f.Faults) > 0 || len(f.Maps) != 5 || f.Maps[2].Timer != 2*time.Hour || got != "join keyring state-dir operator local" {
+	if got := strings.Join(slices.Compact(flags), " "); len(f.Faults) > 0 || len(f.Maps) != 5 || f.Maps[2].Timer != 2*time.Hour || got != "join keyring local" {
 		t.Errorf("uncommented, the file has %s, maps %+v, faults %v:\n%s", got, f.Maps, f.Faults, &stdout)
 	}
 }

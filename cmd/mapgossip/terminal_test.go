@@ -60,7 +60,9 @@ func TestColours(t *testing.T) {
 	for env, want := range map[string]bool{"": true, "NO_COLOR=1": false, "TERM=dumb": false} {
 		tty, shown := terminal(t)
 		ended := make(chan int, 1)
-		go func() { ended <- run(t.Context(), []string{"status", "--http", at}, []string{env}, tty, os.Stderr) }()
+		go func() {
+			ended <- run(t.Context(), []string{"status", "--http", at}, []string{env}, testPlaces(), tty, os.Stderr)
+		}()
 		if code := <-ended; code != 1 {
 			t.Errorf("code %d, want that of a cluster that is not in sync", code)
 		}
@@ -147,7 +149,7 @@ func TestStatusCountsMissedMembers(t *testing.T) {
 	}
 	for _, args := range [][]string{{"status", "--http", at}, {"status", "--http", at, "--wide"}} {
 		tty, shown := terminal(t)
-		run(t.Context(), args, []string{"NO_COLOR=1"}, tty, os.Stderr)
+		run(t.Context(), args, []string{"NO_COLOR=1"}, testPlaces(), tty, os.Stderr)
 		check("terminal", shown(), "2 of 4, 2 of 3, 1 of 1")
 		check("pipe", invoke(t, nil, args...).stdout, "2 of 2, 2 of 2, 1 of 1")
 	}
@@ -161,7 +163,7 @@ func TestTerminalShowsTrueValues(t *testing.T) {
 		"GET /v1/maps/m/entries": string(line) + "\n", "GET /v1/maps/m/entries/07": text(t, e)})
 	for _, args := range [][]string{{"dump", "m", "--http", at}, {"get", "m", "07", "--http", at}} {
 		tty, shown := terminal(t)
-		run(t.Context(), args, []string{"NO_COLOR=1"}, tty, os.Stderr)
+		run(t.Context(), args, []string{"NO_COLOR=1"}, testPlaces(), tty, os.Stderr)
 		if screen := shown(); !regexp.MustCompile(`expires +in 2d1h`).MatchString(screen) || !strings.Contains(screen, "hits: 500") || strings.Contains(screen, "hits: 0") {
 			t.Errorf("%s on a terminal:\n%s", args[0], screen)
 		}

@@ -30,7 +30,7 @@ func TestKeyringWithEnforcedFIPS(t *testing.T) {
 	}
 	agent := exec.CommandContext(t.Context(), self, "agent", "--check", "--map", "/nonexistent/flows", "--bind", freePort(t), "--http", "",
 		"--keyring", writeFile(t, "AAAAAAAAAAAAAAAAAAAAAA==\n", 0o600))
-	agent.Env = []string{asProgram + "=1", "GODEBUG=fips140=only"}
+	agent.Env = programEnv("GODEBUG=fips140=only")
 	out, _ := agent.CombinedOutput()
 	if strings.Contains(string(out), "fips140/drbg: failed to obtain initial entropy") {
 		// Go panics before main, as in a guest whose clock counts instructions.

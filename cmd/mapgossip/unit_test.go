@@ -225,7 +225,7 @@ func TestOnePinMounted(t *testing.T) {
 	for want, args := range map[int][]string{exitOK: {"--map", mounted}, exitKernel: {"--config", countConfig(t, mounted)}} {
 		check := exec.Command("/bin/sh", append([]string{"-c", `mount --bind "$1" "$2" && shift 2 && exec "$@"`, "sh", pin, mounted,
 			program, "agent", "--check", "--node", "a", "--bind", freePort(t), "--http", ""}, args...)...)
-		check.Env = []string{asProgram + "=1", "PATH=" + os.Getenv("PATH")}
+		check.Env = programEnv("PATH=" + os.Getenv("PATH"))
 		check.SysProcAttr = &syscall.SysProcAttr{Unshareflags: unix.CLONE_NEWNS} // the mount would break all other tests
 		out, err := check.CombinedOutput()
 		text := strings.Join(strings.Fields(string(out)), " ")
@@ -244,7 +244,7 @@ func (s sandbox) check(t *testing.T, args ...string) string {
 		t.Fatal(err)
 	}
 	check := exec.Command(program, append([]string{"agent", "--check", "--node", "a", "--bind", freePort(t), "--http", "", "--capture", "scan"}, args...)...)
-	check.Env = []string{asProgram + "=1", s.variable(t)}
+	check.Env = programEnv(s.variable(t))
 	out, err := check.Output()
 	if err != nil {
 		t.Errorf("%q: %v\n%s", args, err, out)

@@ -11,11 +11,13 @@ import (
 	"runtime/debug"
 	"runtime/pprof"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
 	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/internal/config"
+	"github.com/mapgossip/mapgossip/internal/disk"
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/parsecache"
 	"github.com/mapgossip/mapgossip/internal/stall"
@@ -44,12 +46,16 @@ func Run(ctx context.Context, o config.Options, source *config.Source, stdout, s
 	defer flushLog()
 	early := finding.NewBoard(log) // This board serves until the node has its own.
 	checkEnvironment(early, log, source, o.File)
-	reloader := &reloader{source: source, level: level, log: log, file: newConfigFile(o), keyring: keyringFile{log: log, path: o.KeyringFile, known: o.Config.Keyring}}
-	checkKeyringMode(early, o.KeyringFile)
+	if !o.Check {
+		if err := o.CreateLoopbackKey(); err != nil {
+			return err
+		}
+	}
+	reloader := &reloader{source: source, level: level, log: log, file: newConfigFile(o),
+		keyring: keyringFile{log: log, read: o.KeyringReader(), path: o.KeyringFile, known: o.Config.Keyring}}
 	if o.KeyringFile != "" {
 		o.Config.KeepKeyring = reloader.keyring.write
 	}
-	warnOpenBind(log, o.Config)
 	if !o.HTTP.Off() && !o.HTTP.IsLocal() && len(o.Operators) == 0 {
 		log.Warn("anyone who reaches this address can read the content of all maps: give --http an address of this host only, and --metrics one for what other hosts need (/metrics, /healthz, /readyz)", "http", o.HTTP, "code", string(finding.CodeOpenAccess))
 	}
@@ -62,9 +68,6 @@ func Run(ctx context.Context, o config.Options, source *config.Source, stdout, s
 		return check(ctx, o, capabilities, source.Warnings(), stdout)
 	}
 	checkOperators(early, o)
-	if o.Config.StateDir == "" {
-		log.Warn("no --state-dir: after a restart, older entries of other members replace what programs wrote while this agent was down; give --state-dir DIR")
-	}
 	ctx, leave := context.WithCancel(ctx)
 	defer leave()
 	go node.LimitGarbage(ctx) // Restoring the state in node.New makes garbage, too.
@@ -85,7 +88,13 @@ func Run(ctx context.Context, o config.Options, source *config.Source, stdout, s
 	board.BeforeList(func() { reloader.file.check(board) })
 	memory.board = board
 	reloader.board = board
-	server := api.NewServer(n, ctx.Done(), func() { n.Retire(); leave() }, config.Describe(o), time.Now, log)
+	var retired atomic.Bool
+	retire := func() {
+		retired.Store(true)
+		n.Retire()
+		leave()
+	}
+	server := api.NewServer(n, ctx.Done(), retire, config.Describe(o), time.Now, log)
 	stopHTTP, err := startHTTP(server, o)
 	if err != nil {
 		return err
@@ -97,7 +106,8 @@ func Run(ctx context.Context, o config.Options, source *config.Source, stdout, s
 	}
 	addr, from := n.Address()
 	log.Info("agent starts", "node", o.Config.Node, "cluster", o.Config.Cluster, "version", o.Config.Version,
-		"bind", o.Config.Bind, "address", addr, "address_from", from, "encrypted", len(o.Config.Keyring) > 0, "http", o.HTTP, "metrics", o.Metrics)
+		"bind", o.Config.Bind, "address", addr, "address_from", from, "encrypted", len(o.Config.Keyring) > 0, "keyring", o.KeyringFile,
+		"state_dir", o.Config.StateDir, "http", o.HTTP, "metrics", o.Metrics)
 	manager, flushManager := newNotifier(log, board)
 	defer flushManager()
 	events := newEventRunner(o.OnEvent, log, board)
@@ -131,6 +141,11 @@ func Run(ctx context.Context, o config.Options, source *config.Source, stdout, s
 	}
 	if err != nil {
 		return err
+	}
+	if retired.Load() && o.LoopbackState {
+		if err := disk.Discard(o.Config.StateDir); err != nil {
+			return err
+		}
 	}
 	log.Info("agent has left the cluster", "node", o.Config.Node)
 	return nil

@@ -38,6 +38,9 @@ func check(ctx context.Context, o config.Options, capabilities string, envWarnin
 			*dir = whole
 		}
 	}
+	if o.LoopbackKey && len(c.Keyring) == 0 { // A start would create the key, and a dry run creates no file.
+		c.Keyring = [][]byte{config.NewKey()}
+	}
 	var rows []reportRow
 	row := func(label, text string) { rows = append(rows, reportRow{label, text}) }
 	warnings := 0
@@ -167,16 +170,14 @@ func check(ctx context.Context, o config.Options, capabilities string, envWarnin
 	default:
 		row("bind", fmt.Sprintf("%s: not tried, because an earlier step failed", o.Config.Bind))
 	}
-	if c.StateDir != "" {
-		if slices.ContainsFunc(agents, func(r runningAgent) bool { return r.locks(c.StateDir) }) {
-			row("state", c.StateDir+": "+had)
-		} else if err := node.CheckStateDir(c.StateDir); err != nil && disk.Tolerates(err, c.StateDir, c.Cluster, c.Node) {
-			warn("state", c.StateDir+": warning: cannot be written, so the agent would run but not be healthy: repair the disk or the directory")
-		} else if err != nil {
-			faults = append(faults, err)
-		} else {
-			row("state", c.StateDir+": can be used")
-		}
+	if slices.ContainsFunc(agents, func(r runningAgent) bool { return r.locks(c.StateDir) }) {
+		row("state", c.StateDir+": "+had)
+	} else if err := node.CheckStateDir(c.StateDir); err != nil && disk.Tolerates(err, c.StateDir, c.Cluster, c.Node) {
+		warn("state", c.StateDir+": warning: cannot be written, so the agent would run but not be healthy: repair the disk or the directory")
+	} else if err != nil {
+		faults = append(faults, err)
+	} else {
+		row("state", c.StateDir+": can be used")
 	}
 	if c.CapturePins != "" {
 		row("pins", c.CapturePins+": not tried: capture would stay there")
@@ -332,7 +333,7 @@ func resolve(ctx context.Context, seed string) string {
 func encryption(keyring [][]byte) string {
 	switch len(keyring) {
 	case 0:
-		return "not encrypted (--keyring)"
+		return "not encrypted (--insecure)"
 	case 1:
 		return "encrypted by 1 key"
 	}

@@ -29,7 +29,7 @@ func TestConfigAdvice(t *testing.T) {
 			if err := os.WriteFile(path, []byte("maps: [{target: "+target+"}]\n"), 0o600); err != nil {
 				t.Fatal(err)
 			}
-			o, err := config.Load([]string{"--config", path}, nil)
+			o, err := config.Load([]string{"--config", path}, nil, config.Places{})
 			if err != nil {
 				t.Fatal(err)
 			}

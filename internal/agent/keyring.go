@@ -24,7 +24,8 @@ func (k keys) equal(other keys) bool { return slices.EqualFunc(k, other, bytes.E
 
 // keyringFile notices when somebody else changes the keyring file. Safe for concurrent use.
 type keyringFile struct {
-	log *slog.Logger
+	log  *slog.Logger
+	read func(path string) ([][]byte, error) // read refuses what a start would refuse.
 
 	mu   sync.Mutex // mu is never held during a read or write of the file, whose disk may hang.
 	path string
@@ -80,8 +81,7 @@ func (f *keyringFile) watch(ctx context.Context, board *finding.Board, pause fun
 		case <-time.After(pause(keyringInterval)):
 		}
 		path := f.name()
-		content, err := config.ReadKeyring(path)
-		checkKeyringMode(board, path)
+		content, err := f.read(path)
 		if !f.isNew(board, content, err) {
 			board.Clear(finding.CodeKeyringNotApplied, "")
 			continue
@@ -112,7 +112,7 @@ func (f *keyringFile) isNew(board *finding.Board, content keys, err error) bool 
 		f.fault = err.Error()
 	default:
 		unusable := finding.Finding{Evidence: "the keyring file is unusable, so the agent keeps its keys but could not start again",
-			Remedy: "restore " + f.path + ", for example from another member; the agent's log has the cause"}
+			Remedy: "restore " + f.path + " with mode 0600, for example from another member; the agent's log has the cause"}
 		board.Set(finding.CodeKeyringUnusable.With(unusable), "error", err)
 	}
 	return err == nil && content.equal(previous) && !content.equal(f.known)

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/config"
 	"github.com/mapgossip/mapgossip/internal/finding"
 )
 
@@ -40,7 +41,7 @@ func TestKeyringFileIsFollowed(t *testing.T) {
 	}
 	synctest.Test(t, func(t *testing.T) {
 		var logged bytes.Buffer
-		f, applied := &keyringFile{log: slog.New(slog.NewTextHandler(&logged, nil))}, make(chan keys, 10)
+		f, applied := &keyringFile{log: slog.New(slog.NewTextHandler(&logged, nil)), read: config.ReadPrivateKeyring}, make(chan keys, 10)
 		board := finding.NewBoard(f.log)
 		swap(t, line(first))
 		f.note(path, keys{first})
@@ -71,6 +72,11 @@ func TestKeyringFileIsFollowed(t *testing.T) {
 				t.Errorf("an unusable file has the findings %q", got.Lines())
 			}
 		}
+		swap(t, line(third))
+		if err := os.Chmod(path, 0o644); err != nil {
+			t.Fatal(err)
+		}
+		want("a file that every user can read", 5, nil)
 		swap(t, line(first))
 		if err := f.write(keys{third}); err == nil {
 			t.Error("the agent has overwritten an edit")

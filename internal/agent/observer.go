@@ -12,6 +12,7 @@ import (
 	"sync"
 
 	"github.com/mapgossip/mapgossip/internal/advisor/audit"
+	"github.com/mapgossip/mapgossip/internal/disk"
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/phrase"
@@ -32,6 +33,7 @@ func checkNode(ctx context.Context, c node.Config) (*observer, error) {
 	c.Logger = nil // The report replaces the Node's log.
 	// A dry run must not write to these directories.
 	c.StateDir = ""
+	c.StateFS = disk.InMemory()
 	c.CapturePins = ""
 	seen.Kernel = host
 	seen.host = host

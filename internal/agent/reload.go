@@ -108,7 +108,8 @@ func (r *reloader) read(ctx context.Context) (config.Options, []string, error) {
 		next.OnEvent, next.Config.Local = read.OnEvent, read.Config.Local
 		next.Operators, next.HTTPHosts, next.FileSum = read.Operators, read.HTTPHosts, read.FileSum
 		checkOperators(r.board, next)
-		if (read.KeyringFile == "") == (next.KeyringFile == "") {
+		sameKind := (read.KeyringFile == "") == (next.KeyringFile == "") && read.LoopbackKey == next.LoopbackKey
+		if sameKind {
 			next.KeyringFile, next.Config.Keyring = read.KeyringFile, read.Config.Keyring
 		} else {
 			restart = append(restart, "keyring")

@@ -4,13 +4,11 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
 	"strings"
 
 	"github.com/mapgossip/mapgossip/internal/access"
 	"github.com/mapgossip/mapgossip/internal/config"
 	"github.com/mapgossip/mapgossip/internal/finding"
-	"github.com/mapgossip/mapgossip/node"
 )
 
 // unknownOperators returns a warning for each --operator that names no user or group of this host. An
@@ -61,25 +59,4 @@ func accessWarnings(o config.Options) []string {
 		return []string{access.OpenWarning}
 	}
 	return unknownOperators(o)
-}
-
-// checkKeyringMode posts whether every user of this host can read the keyring. path may be "".
-func checkKeyringMode(board *finding.Board, path string) {
-	stat, err := os.Stat(path)
-	if err != nil || stat.Mode().Perm()&0o004 == 0 {
-		board.Clear(finding.CodeKeyringReadable, "")
-		return
-	}
-	f := finding.Finding{Evidence: "every user of this host can read the keyring", Remedy: "chmod 600 it"}
-	board.Set(finding.CodeKeyringReadable.With(f), "file", path, "mode", stat.Mode().Perm())
-}
-
-// warnOpenBind logs a warning if other hosts can join the cluster without a key.
-func warnOpenBind(log *slog.Logger, c node.Config) {
-	if len(c.Keyring) > 0 || c.Bind.Addr().Unmap().IsLoopback() {
-		return
-	}
-	log.Warn("TRAFFIC IS NOT ENCRYPTED: anyone who reaches this address can read and change the maps of every member; "+
-		"make a key with 'mapgossip keygen > FILE', give it to all members with --keyring FILE",
-		"bind", c.Bind)
 }

@@ -179,7 +179,7 @@ func TestFilesAsSaved(t *testing.T) {
 		"CR":                     func(text string) string { return strings.ReplaceAll(text, "\n", "\r") },
 		"blanks that do not end": func(text string) string { return strings.ReplaceAll(text, " ", "\u00a0") },
 	} {
-		o, err := Load([]string{"--config", writeFile(t, saved(config), 0o600)}, nil)
+		o, err := Load([]string{"--config", writeFile(t, saved(config), 0o600)}, nil, Places{})
 		if err != nil || o.LogLevel != slog.LevelWarn || len(o.Config.Maps) != 1 || o.Config.Maps[0].Name != "flows" {
 			t.Errorf("%s: %+v, %v", name, o.Config.Maps, err)
 		}
@@ -189,7 +189,7 @@ func TestFilesAsSaved(t *testing.T) {
 			}
 		}
 	}
-	if _, err := Load([]string{"--config", writeFile(t, "```yaml\n"+config+"```\n", 0o600)}, nil); err == nil || !strings.Contains(err.Error(), ":1: this line is Markdown: remove it") {
+	if _, err := Load([]string{"--config", writeFile(t, "```yaml\n"+config+"```\n", 0o600)}, nil, Places{}); err == nil || !strings.Contains(err.Error(), ":1: this line is Markdown: remove it") {
 		t.Error(err)
 	}
 }

@@ -12,7 +12,7 @@ import (
 
 func parsed(t *testing.T, env []string, args ...string) Options {
 	t.Helper()
-	o, err := Load(args, EnvironmentOf(env))
+	o, err := Load(args, EnvironmentOf(env), Places{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -3,6 +3,7 @@ package config
 import (
 	"bufio"
 	"bytes"
+	"crypto/rand"
 	"encoding/base64"
 	"errors"
 	"fmt"
@@ -20,6 +21,75 @@ import (
 
 // maxKeyringBytes limits the size of a keyring file, to far more than a key rotation needs.
 const maxKeyringBytes = 64 << 10
+
+// generatedKeyBytes selects AES-256.
+const generatedKeyBytes = 32
+
+// NewKey returns a random key.
+func NewKey() []byte {
+	key := make([]byte, generatedKeyBytes)
+	rand.Read(key) // Read cannot fail: crypto/rand would end the process.
+	return key
+}
+
+// AccessOfOthers are the permission bits that let every user of a host read or replace a key.
+const AccessOfOthers fs.FileMode = 0o006
+
+// ReadPrivateKeyring is ReadKeyring, but refuses a file that is open to every user of this host.
+func ReadPrivateKeyring(path string) ([][]byte, error) {
+	keys, err := ReadKeyring(path)
+	if err != nil {
+		return nil, err
+	}
+	stat, err := os.Stat(path)
+	if err != nil {
+		return nil, fmt.Errorf("read keyring: %w", err)
+	}
+	if stat.Mode()&AccessOfOthers != 0 {
+		return nil, fmt.Errorf("keyring %s has mode %04o, so every user of this host has access to the key: chmod 600 it, or mount its secret with mode 0400", path, stat.Mode().Perm())
+	}
+	return keys, nil
+}
+
+// readOwnKeyring is ReadPrivateKeyring, but also refuses a file of another user, who could have put
+// it into a shared home such as /tmp.
+func readOwnKeyring(path string) ([][]byte, error) {
+	var stat unix.Stat_t
+	if unix.Stat(path, &stat) == nil && int(stat.Uid) != os.Geteuid() {
+		return nil, fmt.Errorf("keyring %s belongs to user %d, who would know the key: remove it", path, stat.Uid)
+	}
+	return ReadPrivateKeyring(path)
+}
+
+// KeyringReader returns the function that reads the keyring of an agent with these options.
+func (o Options) KeyringReader() func(path string) ([][]byte, error) {
+	if o.Config.Insecure {
+		return ReadKeyring
+	}
+	return ReadPrivateKeyring
+}
+
+// createKeyring makes a private file with a new key, unless the file exists.
+func createKeyring(path string) error {
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		return err
+	}
+	file, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+".*")
+	if err != nil {
+		return err
+	}
+	defer os.Remove(file.Name())
+	_, err = file.Write(keyringText(nil, [][]byte{NewKey()}))
+	if err := errors.Join(err, file.Sync(), file.Close()); err != nil {
+		return err
+	}
+	// A link appears with its whole content, and never replaces the key of an agent that was quicker.
+	err = os.Link(file.Name(), path)
+	if errors.Is(err, fs.ErrExist) {
+		return nil
+	}
+	return err
+}
 
 // ReadKeyring reads a file with one base64 key on each line, and skips blank lines and # comments. The
 // error lists every invalid line by number, and never contains a key.
@@ -68,9 +138,9 @@ func cutComment(line string) (key, after string) {
 	return strings.Trim(key, " \t\"'"), after
 }
 
-// WriteKeyring atomically replaces the keys in an existing keyring file. The file keeps its mode and owner,
-// and a symbolic link stays a link. The opening comment and the comments of the remaining keys are
-// preserved.
+// WriteKeyring atomically replaces the keys in an existing keyring file. The file keeps its owner, and its
+// mode without AccessOfOthers. A symbolic link stays a link. The opening comment and the comments of the
+// remaining keys are preserved.
 func WriteKeyring(path string, keys [][]byte) error {
 	if err := rewriteKeyring(path, keys); err != nil {
 		return fmt.Errorf("write keyring %s: %w; the keys in force are not in the file: put them there yourself", path, explainWriteError(err))
@@ -120,7 +190,7 @@ func rewriteKeyring(path string, keys [][]byte) (err error) {
 		return err
 	}
 	// The mode is set first, because another user may own the file after the chown.
-	if err := unix.Fchmod(int(file.Fd()), stat.Mode&0o777); err != nil {
+	if err := unix.Fchmod(int(file.Fd()), stat.Mode&0o777&^uint32(AccessOfOthers)); err != nil {
 		return err
 	}
 	if err := unix.Fstat(int(file.Fd()), &made); err != nil {

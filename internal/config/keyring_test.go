@@ -131,3 +131,11 @@ func TestCommentAfterKey(t *testing.T) {
 		t.Errorf("%q", got)
 	}
 }
+
+func TestWriteKeyringClosesOpenFile(t *testing.T) {
+	_, key := testKey("a")
+	path := writeFile(t, keyLine, 0o644)
+	must(t, WriteKeyring(path, [][]byte{key}))
+	_, err := ReadPrivateKeyring(path)
+	must(t, err)
+}

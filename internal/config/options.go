@@ -37,11 +37,18 @@ type Options struct {
 	Check       bool
 	LogLevel    slog.Level
 	LogFormat   string // LogFormat is "text" or "json".
+
+	// LoopbackKey means that KeyringFile is the private key of the user's agents on loopback.
+	// Config.Keyring is empty until the file exists, see CreateLoopbackKey.
+	LoopbackKey bool
+	// LoopbackState means that Config.StateDir is the default for a loopback address, which the
+	// command leave discards.
+	LoopbackState bool
 }
 
 // Options converts and validates the agent's settings. Call it once, after ParseAgent. The error
 // lists all faults, in the order of their lines. Options reads the keyring file and the host name,
-// and opens no map or socket.
+// opens no map or socket, and creates no file.
 func (c *Source) Options() (Options, error) {
 	o := Options{Config: node.DefaultConfig()}
 	if c.file != nil {
@@ -56,6 +63,8 @@ func (c *Source) Options() (Options, error) {
 			*s.text = c.Text(s.name)
 		case s.duration != nil:
 			*s.duration = c.Duration(s.name, *s.duration)
+		case s.enabled != nil:
+			*s.enabled = c.Text(s.name) == "true"
 		}
 	}
 	for _, s := range settings {
@@ -72,6 +81,13 @@ func (c *Source) Options() (Options, error) {
 		for _, err := range faults.Unwrap() {
 			c.faults = append(c.faults, c.locateFault(err))
 		}
+	}
+	// A faulty file may name a keyring in a line that was not read.
+	if len(c.faults) == 0 && c.places != (Places{}) {
+		c.applyPlaces(&o)
+	}
+	if o.KeyringFile != "" && fips140.Enforced() {
+		c.Fault("keyring", o.KeyringFile, "GODEBUG=fips140=only forbids AES-GCM as members use it: set fips140=on, or encrypt the network with IPsec, and give --insecure and no keyring")
 	}
 	slices.SortStableFunc(c.faults, func(a, b error) int {
 		var first, second fileFault
@@ -117,15 +133,12 @@ func (c *Source) identity(flag string) string {
 }
 
 // keyring reads the keyring file that a flag names. It returns nil if the flag is empty.
-func (c *Source) keyring(flag string) [][]byte {
+func (c *Source) keyring(flag string, read func(path string) ([][]byte, error)) [][]byte {
 	path := c.Text(flag)
 	if path == "" {
 		return nil
 	}
-	if fips140.Enforced() {
-		c.Fault(flag, path, "GODEBUG=fips140=only forbids AES-GCM as members use it: set fips140=on, or leave out the keyring and encrypt the network with IPsec")
-	}
-	keys, err := ReadKeyring(path)
+	keys, err := read(path)
 	if err != nil {
 		c.faults = append(c.faults, c.withLine(flag, path, err))
 	}

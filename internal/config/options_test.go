@@ -79,7 +79,7 @@ func TestParseAddress(t *testing.T) {
 
 func TestLogLevels(t *testing.T) {
 	for text, want := range map[string]slog.Level{"INFO": slog.LevelInfo, "Warning": slog.LevelWarn, "warn": slog.LevelWarn, "WARN": slog.LevelWarn, "Error": slog.LevelError, "err": slog.LevelError, "Debug": slog.LevelDebug} {
-		if o, err := Load([]string{"--map", "/sys/fs/bpf/flows", "--log-level", text}, nil); err != nil || o.LogLevel != want {
+		if o, err := Load([]string{"--map", "/sys/fs/bpf/flows", "--log-level", text}, nil, Places{}); err != nil || o.LogLevel != want {
 			t.Errorf("%s: %v, %v", text, o.LogLevel, err)
 		}
 	}
@@ -87,14 +87,14 @@ func TestLogLevels(t *testing.T) {
 
 func TestDurationsTakeDays(t *testing.T) {
 	file := writeFile(t, "tombstone-min-age: 1d\nmaps: [{target: /sys/fs/bpf/flows, idle-timeout: 5d}]\n", 0o600)
-	o, err := Load([]string{"--config", file, "--forget-after", "1d12h"}, Environment{"MAPGOSSIP_MAX_CLOCK_SKEW": "0.5d"})
+	o, err := Load([]string{"--config", file, "--forget-after", "1d12h"}, Environment{"MAPGOSSIP_MAX_CLOCK_SKEW": "0.5d"}, Places{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if c := o.Config; c.TombstoneMinAge != 24*time.Hour || c.Maps[0].IdleTimeout != 120*time.Hour || c.ForgetAfter != 36*time.Hour || c.MaxClockSkew != 12*time.Hour {
 		t.Errorf("%+v", c)
 	}
-	if o, err = Load([]string{"--map", "/sys/fs/bpf/flows,idle-timeout=2d"}, nil); err != nil || o.Config.Maps[0].IdleTimeout != 48*time.Hour {
+	if o, err = Load([]string{"--map", "/sys/fs/bpf/flows,idle-timeout=2d"}, nil, Places{}); err != nil || o.Config.Maps[0].IdleTimeout != 48*time.Hour {
 		t.Errorf("%+v, %v", o.Config.Maps, err)
 	}
 }

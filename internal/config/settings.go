@@ -33,8 +33,9 @@ type setting struct {
 
 	text     *string        // text, if not nil, receives the value as a string.
 	duration *time.Duration // duration, if not nil, receives the value as a duration.
+	enabled  *bool          // enabled, if not nil, receives the value of a boolean flag.
 	// read converts a value that needs its own parser, or that depends on a file or another
-	// setting. It runs after all plain strings and durations have been stored.
+	// setting. It runs after all plain values have been stored.
 	read func(*Source, setting)
 	// show copies the current value into the response of /v1/config.
 	show func(*api.Config)
@@ -135,13 +136,23 @@ and not once for each member there. (default: all members are in one zone)`,
 		},
 		{
 			name: "keyring", value: "FILE",
-			path: true, reloaded: true, text: &o.KeyringFile, read: func(c *Source, s setting) { config.Keyring = c.keyring(s.name) },
+			path: true, reloaded: true, text: &o.KeyringFile, read: func(c *Source, s setting) { config.Keyring = c.keyring(s.name, o.KeyringReader()) },
 			show: func(c *api.Config) { c.Keyring.File = o.KeyringFile },
-			help: `encrypt all traffic: base64 AES keys of 16, 24 or 32 bytes, one a line, # for comments. The
-first key encrypts, all keys decrypt. The agent applies a changed file by itself.
-(default: no encryption; 'mapgossip keygen' makes a key)`,
-			example: `# The same keys on all members, mode 0600: mapgossip keygen > /etc/mapgossip/keyring
-keyring: /etc/mapgossip/keyring`,
+			help: `the keys that admit members and encrypt all traffic: base64 AES keys of 16, 24 or 32 bytes,
+one a line, # for comments. The first key encrypts, all keys decrypt. The agent applies a
+changed file by itself, and refuses a file that every user can read.
+(default ` + standardKeyring + `. If --bind is a loopback address: a private key that
+the agents of one user share, and that the first of them creates)`,
+			example: `# The same keys on all members: mapgossip keygen > ` + standardKeyring + `
+keyring: ` + standardKeyring,
+		},
+		{
+			name: "insecure", rare: true,
+			enabled: &config.Insecure, show: func(c *api.Config) { c.Insecure = config.Insecure },
+			help: `start without a key, so that anyone who reaches --bind can read and write all maps. The
+agent then uses only a keyring that --keyring names, even if every user can read that file`,
+			example: `# Permits a start without a key. Anyone who reaches the port can then read and write all maps.
+#insecure: false`,
 		},
 		{
 			section: "Where to listen", name: "bind", value: "[IP][:PORT]", byDefault: node.DefaultConfig().Bind.String(),
@@ -266,8 +277,9 @@ Give all members the same.`,
 			name: "state-dir", value: "DIR",
 			path: true, text: &config.StateDir, show: func(c *api.Config) { c.StateDir = config.StateDir },
 			help: `where versions, deletes and members survive a restart of the agent, also after kill -9; one
-agent a directory, mode 0700. (default: none. Then the content that a map has at the start
-counts as the oldest, and loses to every entry of the cluster.)`,
+agent a directory, mode 0700. (default /var/lib/mapgossip for root, and for other users
+$XDG_STATE_HOME/mapgossip or ~/.local/state/mapgossip. If --bind is a loopback address: a
+directory for that address, which 'mapgossip leave' discards)`,
 			example: `# Where versions and deletes survive a restart.
 state-dir: /var/lib/mapgossip`,
 		},
@@ -309,7 +321,7 @@ The program has the agent's user, privileges and sandbox.
 		},
 		{
 			section: "Other", name: "check",
-			read: func(c *Source, s setting) { o.Check = c.Text(s.name) == "true" },
+			enabled: &o.Check,
 			help: `open the maps, attach capture, bind and release the ports, resolve the seeds, print the
 result, and exit. Nothing is sent. A seed that does not resolve is reported, not an error.
 Where the systemd unit is installed, this happens with the capabilities that it gives.

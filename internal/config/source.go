@@ -32,6 +32,7 @@ type Source struct {
 	faults   []error
 	warnings []error
 
+	places         Places // places is zero for a program that embeds a Node, and so gets no default files.
 	mapsOptional   bool   // mapsOptional accepts a file without maps, for a program that adds its own.
 	checkByDefault string // checkByDefault is the file that --check reads if it has nothing else to check.
 }
@@ -50,9 +51,13 @@ func newAgentSource(env Environment) *Source {
 	return NewSource(flags, env)
 }
 
+// SetPlaces makes Options use these defaults for the keyring and the state directory.
+func (c *Source) SetPlaces(places Places) { c.places = places }
+
 // Load returns the agent's options for a command line and an environment, which may be nil.
-func Load(args []string, env Environment) (Options, error) {
+func Load(args []string, env Environment, places Places) (Options, error) {
 	c := newAgentSource(env)
+	c.SetPlaces(places)
 	if err := c.ParseAgent(args); err != nil {
 		return Options{}, err
 	}
@@ -61,7 +66,7 @@ func Load(args []string, env Environment) (Options, error) {
 
 // Reload returns the agent's options for the original command line and environment, and the current
 // content of the files.
-func (c *Source) Reload() (Options, error) { return Load(c.args, c.env) }
+func (c *Source) Reload() (Options, error) { return Load(c.args, c.env, c.places) }
 
 // Parse reads the command line, and then the environment for the remaining flags. It returns
 // pflag.ErrHelp for --help.
@@ -131,14 +136,17 @@ func (c *Source) readFile() (err error) {
 	set := make(map[string]bool)
 	c.flags.Visit(func(f *pflag.Flag) { set[f.Name] = true })
 	for _, s := range c.file.Settings {
-		if !set[s.Flag] {
-			c.fromFile[s.Flag] = true
-			err = errors.Join(err, c.flags.Set(s.Flag, s.value))
+		if set[s.Flag] {
+			continue
+		}
+		c.fromFile[s.Flag] = true
+		if err := c.flags.Set(s.Flag, s.value); err != nil { // Only a boolean flag can refuse a value.
+			c.Fault(s.Flag, s.value, "want true or false")
 		}
 	}
 	c.fromFile["map"] = !set["map"]
 	c.faults = append(c.faults, c.file.Faults...)
-	return err
+	return nil
 }
 
 // Overrides returns the names of all settings that come from the environment, and the subset that

@@ -106,31 +106,6 @@ func (c Config) read(files state.FS) (r result) {
 	return r
 }
 
-// Check returns an error if the directory exists and cannot be locked, or if its disk stalls.
-func Check(path string) error {
-	return attempt(new(sync.WaitGroup), state.OS(path), func(files state.FS) result {
-		if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
-			return result{}
-		}
-		unlock, err := files.Lock()
-		if err == nil {
-			err = unlock()
-		}
-		return result{err: err}
-	}).err
-}
-
-// Tolerates reports whether a member can start even though Check has returned the given error for
-// its directory.
-func Tolerates(fault error, path, cluster, member string) bool {
-	if errors.Is(fault, state.ErrLocked) {
-		return false
-	}
-	c := Config{Path: path, Identity: state.Identity{Node: member, Cluster: cluster}, Log: slog.New(slog.DiscardHandler), Check: func([]byte) error { return nil }}
-	read := attempt(new(sync.WaitGroup), state.OS(path), c.read)
-	return !errors.Is(read.err, state.ErrLaterVersion) && (!read.foreign || errors.Is(fault, errStalled))
-}
-
 // result is the outcome of an attempt to open or read the state directory.
 type result struct {
 	dir     *state.Dir

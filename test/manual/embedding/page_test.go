@@ -85,7 +85,7 @@ func startExample(t *testing.T, program, name, key, seed string) example {
 // wantAgentsConfig compares /v1/config with the answer of an agent that has the same settings.
 func wantAgentsConfig(t *testing.T, client mapgossip.Client, dir, target string) {
 	t.Helper()
-	options, err := config.Load([]string{"--config", filepath.Join(dir, "mapgossip.yaml"), "--map", "flows=" + target, "--http", "unix:http.sock", "--operator", "root"}, nil)
+	options, err := config.Load([]string{"--config", filepath.Join(dir, "mapgossip.yaml"), "--map", "flows=" + target, "--http", "unix:http.sock", "--operator", "root"}, nil, config.Places{})
 	check(t, err)
 	want := config.Describe(options)
 	want.File, want.LogLevel, want.LogFormat, want.Keyring.File = "", "", "", "" // Only the agent has these settings.

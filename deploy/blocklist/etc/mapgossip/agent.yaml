@@ -1,7 +1,5 @@
 # /etc/mapgossip/agent.yaml
 join: [192.0.2.1, 192.0.2.2]
-keyring: /etc/mapgossip/keyring
-state-dir: /var/lib/mapgossip
 http: unix:/run/mapgossip/http.sock
 maps:
   - target: /sys/fs/bpf/xdp-filter/filter_ipv4
