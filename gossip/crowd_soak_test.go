@@ -113,7 +113,7 @@ func logPageCost(t *testing.T, nodes []string) {
 // the agent and the first map.
 func startAgent(t *testing.T, program, node, seed string, specs []Map) (_ *agenttest.Agent, first *ebpf.Map) {
 	agent := exec.Command(program, "agent", "--node", node, "--bind", crowdAddr(0, realPort).String(), "--http", crowdHTTP, "--join", seed,
-		"--state-dir", t.TempDir(), "--log-level", "warn")
+		"--insecure", "--state-dir", t.TempDir(), "--log-level", "warn")
 	for _, spec := range specs {
 		m, err := ebpf.NewMap(&ebpf.MapSpec{Type: ebpf.Hash, KeySize: uint32(spec.KeyBytes), ValueSize: uint32(spec.ValueBytes), MaxEntries: 10_000})
 		if err != nil {

@@ -26,6 +26,14 @@ mount -n -t tmpfs tmpfs /run
 mkdir /run/bin /run/mapgossip
 cat <&3 >/run/bin/mapgossip
 chmod +x /run/bin/mapgossip
+
+# The hosts share a copy of /etc, which has a new key in place of this machine's.
+shopt -s extglob
+mkdir -p /run/etc/mapgossip
+cp -a /etc/!(mapgossip) /run/etc
+mount -n --bind /run/etc /etc
+mapgossip keygen >/etc/mapgossip/keyring
+
 ip link add switch up type bridge
 trap '[ $? = 0 ] || tail -v -n 20 /run/*.log >&2; end_processes' EXIT
 

@@ -14,14 +14,15 @@ show() {
 	on "$@"
 }
 
-# start N creates the host lb-N with an empty map, and starts its agent.
+# start N gives the host lb-N an empty map, and starts its agent.
 start() {
-	add_host "$1"
 	on "lb-$1" "bpftool map create $map type hash key 4 value 1 entries 65536 name blocklist"
 	show "lb-$1" "$agent &" 2>"/run/lb-$1.log"
 }
 
-echo "# Three hosts join by the address of a seed, which can be any member."
+for n in 1 2 3 4; do add_host $n; done
+echo "# Three hosts get one key, here in a shared file. They join by the address of a seed, which can be any member."
+show lb-1 "mkdir -p /etc/mapgossip && mapgossip keygen > /etc/mapgossip/keyring"
 for n in 1 2 3; do start $n; done
 await on lb-1 "mapgossip status --members 3"
 

@@ -106,10 +106,13 @@ done
 
 if [ -z "${WITHOUT:-}" ]; then
 	say "a mapgossip agent on each, told nothing but the map and a seed"
+	# Real hosts have the key and the state in their default places.
+	"$mapgossip" keygen >"$work/keyring"
 	join=()
 	for name in fw-a fw-b; do
 		n=$([ $name = fw-a ] && echo 1 || echo 2)
 		become_in_net $name.$$ "$mapgossip" agent --node $name --map $bpf/$name/maps/connections \
+			--keyring "$work/keyring" --state-dir "$work/$name.state" \
 			--bind 10.99.30.$n --http "unix:$work/$name.sock" "${join[@]}" 2>"$work/$name.log" &
 		[ $name = fw-b ] || first=$!
 		disown

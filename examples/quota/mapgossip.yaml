@@ -1,11 +1,10 @@
 # The same file serves each host, with the agent and with 'quota -embed'.
 join: [192.0.2.1, 192.0.2.2]
+# 'quota -embed' has no default for these two. 'mapgossip keygen' prints the content of the keyring.
+keyring: /etc/mapgossip/keyring
 state-dir: /var/lib/mapgossip
 # The loader asks the agent here whether the maps are filled. Only root may read or write entries.
 http: 127.0.0.1:7947
-operator: root
-# On a real network, encrypt. 'mapgossip keygen' prints the content of this file.
-#keyring: /etc/mapgossip/keyring
 # With convert, the entries and the sums outlive a change of a struct.
 maps:
   - target: /sys/fs/bpf/quota/settings

@@ -109,12 +109,15 @@ sleep 2
 measure 5
 
 say "a mapgossip agent on each"
+"$mapgossip" keygen >"$work/keyring"
 for i in 0 1 2; do
 	name=${hosts[i]}
 	cat >"$work/$name.yaml" <<-END
 		node: $name
 		bind: 10.98.0.1$i
 		join: [10.98.0.10]
+		keyring: $work/keyring
+		state-dir: $work/$name.state
 		http: unix:$work/$name.sock
 		maps:
 		  - name: clients

@@ -10,6 +10,8 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
+	"os"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -207,3 +209,16 @@ func FreeAddress(t testing.TB) string {
 	t.Fatal("no port is free for both TCP and UDP")
 	return ""
 }
+
+// Keyring returns the path of a new keyring. All such files have the same key.
+func Keyring(t testing.TB) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "keyring")
+	if err := os.WriteFile(path, []byte(KeyLine), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+// KeyLine is the content of a test's keyring.
+const KeyLine = "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=\n"

@@ -3,6 +3,7 @@
 //
 //	http := agenttest.FreeAddress(t)
 //	command := exec.Command(agenttest.Program(t), "agent", "--map", pin, // a pin below need.BPFFS(t)
+//		"--keyring", agenttest.Keyring(t), "--state-dir", t.TempDir(), // never this machine's defaults
 //		"--bind", agenttest.FreeAddress(t), "--http", http)
 //	a := agenttest.Start(t, agenttest.Config{Name: "a", Command: agenttest.Local(command), HTTP: http})
 //	a.WaitReady(t)

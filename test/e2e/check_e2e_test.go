@@ -19,16 +19,17 @@ import (
 const (
 	checkPin     = "/sys/fs/bpf/check"
 	checkMapLine = `map +check: /sys/fs/bpf/check \(hash, id [0-9]+, key 4 bytes, value 4 bytes, at most 10 entries\)`
-	checkMember  = `member +n of cluster mapgossip, not encrypted \(--keyring\)`
-	checkBind    = `bind +0\.0\.0\.0:7946: TCP and UDP are free` + "\n" + `address +10\.77\.0\.[0-9]+:7946 \(the only address\)`
-	checkNoBind  = `bind +0\.0\.0\.0:7946: not tried, because an earlier step failed`
+	checkMember  = `member +n of cluster mapgossip, encrypted by 1 key`
+	checkBind    = `bind +0\.0\.0\.0:7946: TCP and UDP are free` + "\n" + `address +10\.77\.0\.[0-9]+:7946 \(the only address\)` + "\n" + checkState
+	checkNoBind  = `bind +0\.0\.0\.0:7946: not tried, because an earlier step failed` + "\n" + checkState
+	checkState   = `state +/tmp/checked: can be used`
 	checkHTTP    = `http +127\.0\.0\.1:7947: free`
 	checkMetrics = `metrics +off`
-	checkReady   = `result +ready to run, WITHOUT ENCRYPTION, with %s above; nothing was sent, nothing was changed`
+	checkReady   = `result +ready to run, with %s above; nothing was sent, nothing was changed`
 	checkNoUser  = `warning +no program uses map check: load yours`
 	checkNoList  = `warning +it is not known which other maps the programs use: list the programs of this host: .*`
 	checkNoCode  = `warning +map check: it is not known what programs store in it: .*`
-	checkWaits   = `result +the agent would start, and wait for 1 of 1 map, WITHOUT ENCRYPTION; nothing was sent, nothing was changed`
+	checkWaits   = `result +the agent would start, and wait for 1 of 1 map; nothing was sent, nothing was changed`
 	checkFails   = `result +the agent would not start: see the errors`
 	checkNoMap   = `map +check: the agent would wait for it: open map /sys/fs/bpf/check: not found: nothing is pinned there; load the program that owns the map`
 )
@@ -130,7 +131,7 @@ func (c checkCase) run(t *testing.T, h *lab.Host) {
 // says runs --check and compares all that it says.
 func (c checkCase) says(t *testing.T, h *lab.Host, flags string, code int, lines []string, stderr string) {
 	t.Helper()
-	line := "exec mapgossip agent --check --operator root --node n --log-level error --map " + checkPin + flags
+	line := "exec mapgossip agent --check --keyring " + stage.Keyring + " --state-dir /tmp/checked --node n --log-level error --map " + checkPin + flags
 	if c.within != "" {
 		line = c.within + " && " + line
 	}

@@ -16,7 +16,6 @@ import (
 const countsAgent = `join: [alpha]
 cluster: %s
 sync-interval: 1s
-state-dir: ` + stateDir + `
 maps:
   - target: /sys/fs/bpf/counts
     fields:
@@ -39,7 +38,7 @@ func TestCounts(t *testing.T) {
 			}
 		})
 		write(t, h, "/lab/counts.yaml", fmt.Sprintf(countsAgent, clusterName(t)))
-		agents[i] = startAgent(t, h, "--config /lab/counts.yaml")
+		agents[i] = startAgent(t, h, "--config /lab/counts.yaml --state-dir "+stateDir)
 	}
 	for _, a := range agents {
 		a.WaitReady(t)
@@ -65,7 +64,7 @@ func TestCounts(t *testing.T) {
 		for counting := true; counting; {
 			agents[victim].kill(t)
 			kills++
-			agents[victim] = startAgent(t, shared.hosts[victim], "--config /lab/counts.yaml")
+			agents[victim] = startAgent(t, shared.hosts[victim], "--config /lab/counts.yaml --state-dir "+stateDir)
 			agents[victim].WaitReady(t)
 			select {
 			case <-done:

@@ -155,7 +155,10 @@ type agent struct {
 // when t ends.
 func startAgent(t *testing.T, h *lab.Host, args string, prefix ...string) *agent {
 	t.Helper()
-	argv := slices.Concat(prefix, []string{"mapgossip", "agent", "--operator", "root"}, strings.Fields(args))
+	// The hosts outlive the test, so each test has a state of its own, unless args name one.
+	state := "/tmp/state-of-" + clusterName(t)
+	t.Cleanup(func() { _, _ = h.Do(context.Background(), "busybox", "rm", "-rf", state) })
+	argv := slices.Concat(prefix, []string{"mapgossip", "agent", "--keyring", stage.Keyring, "--state-dir", state}, strings.Fields(args))
 	a := &agent{host: h, Agent: agenttest.Start(t, agenttest.Config{
 		Name: h.Name(), Command: agenttest.InLab(h, argv...), HTTP: "127.0.0.1:7947", Patience: patience,
 	})}

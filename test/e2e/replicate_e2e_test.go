@@ -12,6 +12,7 @@ import (
 	"github.com/mapgossip/mapgossip/test/agenttest"
 	"github.com/mapgossip/mapgossip/test/lab"
 	"github.com/mapgossip/mapgossip/test/poll"
+	"github.com/mapgossip/mapgossip/test/stage"
 )
 
 // TestBurst writes 10,000 distinct keys as fast as the syscall allows. All
@@ -245,7 +246,7 @@ func TestCapabilities(t *testing.T) {
 		",+bpf": "CAP_PERFMON",
 		"":      "CAP_BPF",
 	} {
-		argv := append(with(caps), "mapgossip", "agent", "--map", pin, "--capture", "fexit")
+		argv := append(with(caps), "mapgossip", "agent", "--keyring", stage.Keyring, "--state-dir", "/tmp/state-of-refused", "--map", pin, "--capture", "fexit")
 		out, err := h.Command(t.Context(), argv...).CombinedOutput()
 		if code := agenttest.ExitCode(err); code != 3 || !strings.Contains(string(out), want) {
 			t.Errorf("with capabilities %q: exit code %d, want 3, and %s in:\n%s", caps, code, want, out)

@@ -42,9 +42,15 @@ func Host(i int) lab.HostConfig {
 	return lab.HostConfig{Name: []string{"alpha", "beta", "gamma"}[i], Kernel: Kernels()[i]}
 }
 
+// Keyring is the path of the key that all hosts have.
+const Keyring = "/lab/keyring"
+
 // Files builds into folder what runs on hosts, and returns it for lab.Config.
 func Files(ctx context.Context, folder string, progress io.Writer) (map[string]string, error) {
-	files := make(map[string]string)
+	files := map[string]string{Keyring: filepath.Join(folder, "keyring")}
+	if err := os.WriteFile(files[Keyring], []byte(agenttest.KeyLine), 0o600); err != nil {
+		return nil, err
+	}
 	for name, object := range map[string][]byte{"flows.bpf.o": flows, "firewall.bpf.o": firewall} {
 		path := filepath.Join(folder, name)
 		if err := os.WriteFile(path, object, 0o644); err != nil {

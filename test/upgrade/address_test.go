@@ -44,7 +44,7 @@ func TestAddressChanges(t *testing.T) {
 				between.run("ip", "link", "add", name, "master", "br0", "up", "type", "veth", "peer", "name", "eth0", "netns", fmt.Sprint(host.pid))
 				host.run("ip", "link", "set", "eth0", "up")
 				host.run("ip", "address", "add", addr+"/24", "dev", "eth0")
-				args := []string{program, "agent", "--map", "flows=" + pin,
+				args := []string{program, "agent", "--map", "flows=" + pin, "--state-dir", t.TempDir(),
 					"--scan-interval", "200ms", "--sync-interval", "1s", "--join", "10.0.0.2", "--join", "10.0.0.3"}
 				if program == older {
 					args = append(args, "--advertise", addr)

@@ -41,7 +41,7 @@ func TestCommandsOfOlderAgent(t *testing.T) {
 			bind = agenttest.FreeAddress(t)
 		}
 		agent := startAgent(t, name, "unix:"+socket, exec.Command([]string{older, newer}[i], "agent",
-			"--map", "flows="+pin, "--bind", bind, "--join", first, "--scan-interval", "50ms", "--sync-interval", "300ms"))
+			"--map", "flows="+pin, "--state-dir", t.TempDir(), "--bind", bind, "--join", first, "--scan-interval", "50ms", "--sync-interval", "300ms"))
 		kernel, sockets, agents = append(kernel, m), append(sockets, socket), append(agents, agent)
 	}
 	if err := kernel[0].Put(uint32(1), uint64(7)); err != nil {

@@ -238,11 +238,7 @@ func (h *host) pin(mapName string) string { return filepath.Join(h.bpf, h.name+"
 
 func (h *host) start(program string, seed *host) {
 	h.t.Helper()
-	keyring := filepath.Join(h.dir, "keyring") // the same on all hosts
-	if err := os.WriteFile(keyring, []byte(strings.Repeat("A", 43)+"=\n"), 0o600); err != nil {
-		h.t.Fatal(err)
-	}
-	args := []string{"agent", "--bind", h.address, "--join", seed.address, "--keyring", keyring,
+	args := []string{"agent", "--bind", h.address, "--join", seed.address,
 		"--state-dir", filepath.Join(h.dir, "state"), "--scan-interval", "200ms", "--sync-interval", "1s"}
 	for _, m := range h.maps[:2] {
 		args = append(args, "--map", m+"="+h.pin(m)+h.options[m])
@@ -267,11 +263,11 @@ func (h *host) start(program string, seed *host) {
 	h.agent = startAgent(h.t, h.name, "unix:"+h.socket(), exec.Command(program, args...))
 }
 
-// startAgent completes an agent's command with its name, its HTTP endpoint and the capture mode of
-// this run, and starts it.
+// startAgent completes an agent's command with its name, its key, its HTTP endpoint and the capture
+// mode of this run, and starts it.
 func startAgent(t *testing.T, name, http string, command *exec.Cmd) *agenttest.Agent {
 	t.Helper()
-	command.Args = append(command.Args, "--node", name, "--http", http, "--capture", agenttest.Capture())
+	command.Args = append(command.Args, "--node", name, "--keyring", agenttest.Keyring(t), "--http", http, "--capture", agenttest.Capture())
 	command.Env = []string{}
 	return agenttest.Start(t, agenttest.Config{Name: name, Command: agenttest.Local(command), HTTP: http})
 }

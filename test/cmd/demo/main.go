@@ -33,7 +33,7 @@ func main() {
 
 const (
 	pin   = "/sys/fs/bpf/flows"
-	agent = "mapgossip agent --operator root --map " + pin
+	agent = "mapgossip agent --keyring " + stage.Keyring + " --state-dir /run/state --map " + pin
 	// patience limits each wait. It is long enough for emulated hosts on a busy
 	// machine.
 	patience = 10 * time.Minute

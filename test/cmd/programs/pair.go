@@ -365,8 +365,8 @@ func (p *pair) writeConfig(ctx context.Context, host int, config string) (err er
 // agentCommand returns the command that starts an agent with limited capabilities. It is the same
 // on both hosts.
 func (p *pair) agentCommand(t trial) string {
-	return fmt.Sprintf("setpriv --no-new-privs --inh-caps=-all --bounding-set=%s mapgossip agent --config /lab/agent.yaml --state-dir /lab/state --capture %s --join %s",
-		p.capabilities, p.capture, p.hosts[t.order()[0]].Name())
+	return fmt.Sprintf("setpriv --no-new-privs --inh-caps=-all --bounding-set=%s mapgossip agent --config /lab/agent.yaml --keyring %s --state-dir /lab/state --capture %s --join %s",
+		p.capabilities, stage.Keyring, p.capture, p.hosts[t.order()[0]].Name())
 }
 
 // order returns the hosts in the order in which their agents start.

@@ -148,7 +148,7 @@ func (h *host) command(runs []*run, flags ...string) *exec.Cmd {
 	file := filepath.Join(h.disk, "agent.yaml")
 	must(h.t, os.WriteFile(file, []byte(text), 0o600))
 	return exec.Command("unshare", append([]string{"--time", fmt.Sprintf("--monotonic=%.0f", h.uptime().Seconds()),
-		"nsenter", "--time=/proc/self/ns/time_for_children", "--net=" + h.path, h.program, "agent", "--config", file}, flags...)...)
+		"nsenter", "--time=/proc/self/ns/time_for_children", "--net=" + h.path, h.program, "agent", "--config", file, "--keyring", agenttest.Keyring(h.t)}, flags...)...)
 }
 
 func (h *host) start(runs []*run) {

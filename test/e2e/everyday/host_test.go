@@ -88,7 +88,7 @@ func (h *host) load(how migration) {
 
 // configure writes the agent's files, for the programs' maps and for further pinned maps.
 func (h *host) configure(further ...string) {
-	text := fmt.Sprintf("node: %s\nbind: %s\nhttp: %s\njoin: [%q]\nkeyring: %q\nstate-dir: %q\noperator: [root]\nmaps:\n",
+	text := fmt.Sprintf("node: %s\nbind: %s\nhttp: %s\njoin: [%q]\nkeyring: %q\nstate-dir: %q\nmaps:\n",
 		h.name, h.address, h.http, h.hosts[0].address, h.disk+"/keyring", h.disk+"/state")
 	var settings string
 	for _, p := range h.programs {
@@ -111,7 +111,7 @@ func (h *host) configure(further ...string) {
 		text += "capture: scan\n"
 	}
 	h.write("agent.yaml", text+settings)
-	h.write("keyring", strings.Repeat("A", 43)+"=\n")
+	h.write("keyring", agenttest.KeyLine)
 }
 
 func (h *host) write(name, text string) {

@@ -30,7 +30,7 @@ func (g *gateway) configure(program, maps string) {
 func (g *gateway) startAgent() {
 	agent := exec.Command("unshare", "--time", fmt.Sprintf("--monotonic=%.0f", g.uptime.Seconds()),
 		"nsenter", "--time=/proc/self/ns/time_for_children", "--net="+g.path,
-		g.program, "agent", "--config", filepath.Join(g.folder, "agent.yaml"))
+		g.program, "agent", "--config", filepath.Join(g.folder, "agent.yaml"), "--keyring", agenttest.Keyring(g.t))
 	g.agent = agenttest.Start(g.t, agenttest.Config{Name: g.name, Command: agenttest.Local(agent), HTTP: g.http(), Patience: patience})
 }
 

@@ -176,7 +176,7 @@ func startPair(t *testing.T, hosts [2][]filter, items []item) (pair [2]agent) {
 		check(t, os.WriteFile(dir+"/config.yaml", text, 0o600))
 		http := agenttest.FreeAddress(t)
 		command := exec.Command(agenttest.Program(t), "agent", "--config", dir+"/config.yaml", "--node", name, "--bind", binds[i],
-			"--http", http, "--join", binds[0], "--state-dir", dir+"/state", "--capture", agenttest.Capture())
+			"--http", http, "--join", binds[0], "--keyring", agenttest.Keyring(t), "--state-dir", dir+"/state", "--capture", agenttest.Capture())
 		pair[i] = agent{agenttest.Start(t, agenttest.Config{Name: name, Command: agenttest.Local(command), HTTP: http}), http}
 	}
 	pair[0].WaitReady(t)

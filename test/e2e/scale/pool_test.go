@@ -35,7 +35,7 @@ ip route add default via "10.0.$subnet.1"
 mount --bind ../hosts /etc/hosts
 mount --bind "$disk" disk
 mount --bind "$pins" pins
-exec ../mapgossip agent --join ` + seedName + ` --map "flows=$PWD/pins/flows" --state-dir disk/state --http "unix:$PWD/disk/http" --capture scan
+exec ../mapgossip agent --join ` + seedName + ` --map "flows=$PWD/pins/flows" --keyring ../keyring --state-dir disk/state --http "unix:$PWD/disk/http" --capture scan
 `
 
 // pool is the hosts of an autoscaler. Each has a subnet of its own at one router: on one switch, 30
@@ -65,6 +65,7 @@ func newPool(t *testing.T) *pool {
 	need.Root(t)
 	p := &pool{t: t, dir: t.TempDir(), bpffs: need.BPFFS(t)}
 	p.check(os.Symlink(agenttest.Program(t), filepath.Join(p.dir, "mapgossip")))
+	p.check(os.Symlink(agenttest.Keyring(t), filepath.Join(p.dir, "keyring")))
 	for _, mountPoint := range []string{"root/disk", "root/pins"} {
 		p.check(os.MkdirAll(filepath.Join(p.dir, mountPoint), 0o700))
 	}

@@ -123,7 +123,7 @@ func TestReadmeThreeHosts(t *testing.T) {
 	}
 	args := []string{"bin/mapgossip"}
 	for _, pattern := range []string{
-		"`(\\(umask .*?)`",
+		"`(mapgossip keygen .*?)`",
 		"(?s)```yaml\n(.*?)```",
 		"(?m)^ExecStart=/usr/sbin/(xdp-filter .*)",
 		"(?m)^lb-1# (mapgossip put .*)",
