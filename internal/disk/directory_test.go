@@ -4,7 +4,10 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"runtime"
 	"testing"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/mapgossip/mapgossip/node/state"
 )
@@ -17,9 +20,20 @@ func TestCheckOfMissingDirectory(t *testing.T) {
 	if files, _ := os.ReadDir(parent); len(files) > 0 {
 		t.Errorf("Check has created %v", files)
 	}
-	// Not even root may write the directory of a process.
-	if err := Check("/proc/self/a/b"); !errors.Is(err, fs.ErrPermission) {
-		t.Errorf("below a directory that cannot be written: %v", err)
+}
+
+func TestCheckParentThatCannotBeWritten(t *testing.T) {
+	parent := t.TempDir()
+	if err := os.Chmod(parent, 0o500); err != nil {
+		t.Fatal(err)
+	}
+	// Root may write anywhere, so this thread opens files as nobody. Any other user stays itself.
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	_ = unix.Setfsuid(65534)
+	defer unix.Setfsuid(os.Geteuid())
+	if err := checkParent(parent + "/a/b"); !errors.Is(err, fs.ErrPermission) {
+		t.Errorf("error %v", err)
 	}
 }
 
