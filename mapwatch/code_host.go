@@ -87,7 +87,7 @@ func readProgram(id ebpf.ProgramID, of []uint32) (*loadedProgram, error) {
 }
 
 // ownOperations are the programs with which agents read and write maps, by their names in the kernel.
-var ownOperations = []string{"write_in_place", "write_in_place_", "exchange", lookupProgLookUp, timersProgSetTimer, "add_in_window"}
+var ownOperations = []string{"write_in_place", "write_in_place_", "exchange", lookupProgLookUp, timersProgSetTimer, "add_in_window", typereaderProgReadTypes}
 
 // isOwnProgram reports whether agents load a program.
 func isOwnProgram(kind ebpf.ProgramType, name string) bool {
