@@ -49,3 +49,28 @@ func TestProbes(t *testing.T) {
 		t.Error("the agent left")
 	}
 }
+
+// TestProbesWithoutProgram: both listeners agree that a map has lost its program.
+func TestProbesWithoutProgram(t *testing.T) {
+	s := fake.Well()
+	s.Maps[0].ProgramGone = true
+	server := NewServer(fake.Node{State: s}, nil, func() {}, Config{}, fake.Now, slog.New(slog.DiscardHandler))
+	for listener, handler := range map[string]http.Handler{"http": server.Handler, "metrics": server.probes.Handler} {
+		for path, want := range map[string]struct {
+			code int
+			body string
+		}{
+			"/fitz":                     {503, "no program uses it"},
+			"/fitz?program=0":           {200, ""},
+			"/fitz?map=flows":           {200, ""},
+			"/fitz?map=flows&program=1": {503, "no program uses it"},
+			"/fitz?program=perhaps":     {400, "want 0 or 1"},
+		} {
+			w := httptest.NewRecorder()
+			handler.ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "http://127.0.0.1"+path, nil))
+			if w.Code != want.code || !strings.Contains(w.Body.String(), want.body) {
+				t.Errorf("%s at %s: %d %.200s, want %+v", path, listener, w.Code, w.Body, want)
+			}
+		}
+	}
+}

@@ -35,7 +35,7 @@ func (n *Node) assemble(here, elsewhere option.Set, hlc *crdt.Clock, random *ran
 	n.clock = &clocks{kernel: n.kernel, time: c.Now, keeper: clock.NewTimekeeper(c.MaxClockSkew),
 		openedAt: n.kernel.Now(), maxSkew: c.MaxClockSkew, syncInterval: c.SyncInterval}
 	n.maps = &table{loop: n.loop, configured: here, elsewhere: elsewhere, local: slices.Clone(c.Local),
-		byName: make(map[string]*binding), counts: make(map[*feature.Map]*counts), families: make(map[*binding][]*binding)}
+		byName: make(map[string]*binding), counts: make(map[*feature.Map]*counts), families: make(map[*binding][]*binding), used: make(usedMaps)}
 	former := &formerMaps{clock: n.clock, maps: n.maps, boot: n.kernel.Boot, self: c.Node, keep: c.ForgetAfter, byName: make(map[string]*formerMap)}
 	n.disk = &stateDir{loop: n.loop, log: n.log, board: n.board, clock: n.clock, maps: n.maps, former: former, view: view, boot: n.kernel.Boot, self: c.Node}
 	n.capture = &capturer{loop: n.loop, log: n.log, clock: n.clock, maps: n.maps, kernel: n.kernel,

@@ -42,12 +42,13 @@ func (n *Node) features() []feature.Feature {
 		},
 		execute: func(store *binding) { n.replicator.carryOutMap(store, 0, nil) }}
 	n.scanner.Counting = counts.beginScan
+	loss := &programLoss{board: n.board, maps: n.maps, disk: n.disk, boot: n.kernel.Boot}
 
 	all := []feature.Feature{
 		feature.Func(n.subscribeBoard),
 		n.sampling,
 		n.auditor,
-		&stalePins{loop: n.loop, log: n.log, board: n.board, maps: n.maps, kernel: n.kernel, capture: n.config.Capture},
+		&stalePins{loop: n.loop, log: n.log, clock: n.clock, maps: n.maps, kernel: n.kernel, loss: loss, report: n.binder.reportLacking},
 	}
 	all = append(all, n.lifetime.Expiry...)
 	return append(all,

@@ -20,119 +20,136 @@ const (
 	staleCheckRetry = 10 * time.Minute
 )
 
-// stalePins is the feature that notices when a program was reloaded with a new map, while the pin
-// keeps the old one, and when a map has lost its program. The check runs in the background, so a
-// health check waits for nothing and needs no privilege.
+// stalePins is the feature that lists the programs. It notices when a program was reloaded with a
+// new map, while the pin keeps the old one, and passes each listing to programLoss. The check runs
+// in the background, so a health check waits for nothing and needs no privilege.
 type stalePins struct {
-	loop    *loop.Loop
-	log     *slog.Logger
-	board   *finding.Board
-	maps    *table
-	kernel  mapwatch.Kernel
-	capture mapwatch.Mode
+	loop   *loop.Loop
+	log    *slog.Logger
+	clock  *clocks
+	maps   *table
+	kernel mapwatch.Kernel
+	loss   *programLoss
+	report func() // report passes the stale maps to the cluster, from which the status reads them.
 
-	due     int64 // The next check is due at this boot time.
+	due     int64 // The next check for stale maps is due at this boot time.
+	boundAt int64 // boundAt is the boot time at which a kernel map was last bound.
 	running bool
-	// used has the maps that a program has used during this run. It outlives a map's binding, because
-	// a loader may pin a map of another layout and then fail.
-	used map[namedTarget]bool
 }
-
-type namedTarget struct{ name, target string }
 
 func (sp *stalePins) Subscribe(on *feature.Hooks) {
-	// An agent that captures by scan drops CAP_PERFMON after New. Only the first listing of
-	// programs needs that capability, so it runs here.
-	if sp.capture == mapwatch.ModeScan {
-		_, _ = sp.kernel.Programs() // The first check logs the error.
-	}
-	sp.used = make(map[namedTarget]bool)
-	on.Rebound.Add(func(m *feature.Map) { sp.maps.bindingOf(m).staleBy = 0 })
-	on.Tick.Add(sp.check)
+	on.Opened.Add(sp.listFirst)
+	on.Added.Add(sp.noteBound)
+	on.Rebound.Add(sp.noteBound)
+	on.Reloaded.Add(func(context.Context) {
+		sp.loss.forgetRemoved()
+		sp.loss.save()
+	})
+	on.Maintain.Add(sp.maintain)
 }
 
-// check lists the programs beside the event loop, if that is due.
-func (sp *stalePins) check(now int64) {
-	if sp.running || now < sp.due {
+// listFirst lists the programs before the Node answers anything, so that a host whose program has
+// died meanwhile is never fit. Only the first listing needs CAP_PERFMON, which an agent that
+// captures by scan drops after New. The event loop saves the result when it starts.
+func (sp *stalePins) listFirst() {
+	programs, err := sp.kernel.Programs()
+	if err != nil { // The first check logs the error.
 		return
 	}
+	sp.loss.take(audit.InUse(sp.kernel, programs, sp.expectedIDs()))
+}
+
+func (sp *stalePins) noteBound(m *feature.Map) {
+	b := sp.maps.bindingOf(m)
+	b.staleBy = 0
+	sp.boundAt = sp.clock.now()
+	sp.loss.show(b)
+}
+
+// maintain starts a listing if one is due. A map that awaits a program gets a listing in each tick:
+// a reloaded program should end the verdict soon, and a new loader may die within seconds.
+func (sp *stalePins) maintain(_ context.Context, m *feature.Map, now int64) {
+	b := sp.maps.bindingOf(m)
+	sp.loss.show(b)
+	if sp.running || b.Kernel == nil {
+		return
+	}
+	isNew := now-sp.boundAt < int64(staleCheckInterval) && !sp.loss.hadProgram(b)
+	awaitsProgram := sp.loss.isLost(b) || (isNew && sp.loss.hasListing())
+	if now >= sp.due || awaitsProgram {
+		sp.check(now)
+	}
+}
+
+// check lists the programs beside the event loop. It looks for stale maps only if that is due,
+// because a new pin looks stale until its loader has loaded the program.
+func (sp *stalePins) check(now int64) {
+	findsStale := now >= sp.due
 	var shapes []mapwatch.Shape
 	for b := range sp.maps.withKernel() {
-		if !option.HasInner(b.MapConfig) {
+		if findsStale && !option.HasInner(b.MapConfig) {
 			shapes = append(shapes, writtenShape(b))
 		}
 	}
-	if len(shapes) == 0 {
-		return
-	}
+	expected := sp.expectedIDs()
 	sp.running = true
 	sp.loop.Go(func() {
-		pause := staleCheckInterval
 		programs, err := sp.kernel.Programs()
 		if err != nil {
-			sp.log.Debug("stale pins cannot be detected", "error", err)
-			pause = staleCheckRetry
+			sp.log.Debug("stale pins and lost programs cannot be detected", "error", err)
 		}
 		replaced := audit.Replacements(sp.kernel, programs, shapes)
+		inUse := audit.InUse(sp.kernel, programs, expected)
 		_ = sp.loop.Call(context.Background(), func() { // The call fails only after the Node has stopped.
 			sp.running = false
-			sp.due = now + int64(pause)
-			sp.mark(replaced)
-			sp.markUnused(programs, err == nil, shapes)
+			if findsStale {
+				sp.due = now + int64(staleCheckInterval)
+			}
+			if err != nil { // A failed listing proves nothing, so the verdicts stay.
+				if !sp.loss.hasListing() {
+					sp.due = now + int64(staleCheckRetry)
+				}
+				return
+			}
+			if findsStale {
+				sp.mark(replaced)
+			}
+			sp.loss.take(inUse)
+			sp.loss.save()
 		})
 	})
 }
 
-// mark records for each map which other kernel map the programs use in its place, if any. The
-// binder reports that to the cluster.
+// expectedIDs returns the kernel maps that are worth a search in outer maps: inner maps, and maps
+// that would otherwise count as having lost their program.
+func (sp *stalePins) expectedIDs() (ids []uint32) {
+	for b := range sp.maps.withKernel() {
+		if option.HasInner(b.MapConfig) || sp.loss.hadProgram(b) {
+			ids = append(ids, writtenID(b))
+		}
+	}
+	return ids
+}
+
+// mark records for each map which other kernel map the programs use in its place, if any. It
+// reports a change at once, so that a host is not fit between its lost program and its stale map.
 func (sp *stalePins) mark(replaced map[uint32]audit.Replacement) {
+	changed := false
 	for b := range sp.maps.withKernel() {
 		if option.HasInner(b.MapConfig) {
 			continue
 		}
-		by, stale := replaced[writtenShape(b).ID]
+		by, stale := replaced[writtenID(b)]
 		if stale && b.staleBy == 0 {
 			sp.log.Warn("a program uses another kernel map than the replicated one: "+finding.StaleRemedyFor(b.Target),
 				"map", b.Name, "target", b.Target, "program", by.Program, "id", by.ID)
 		}
+		changed = changed || b.staleBy != by.ID
 		b.staleBy = by.ID
 	}
-}
-
-// markUnused posts a finding for each map that had a program and has none now. listed says whether
-// the kernel has listed the programs, and checked has the maps that existed before it did.
-func (sp *stalePins) markUnused(programs []mapwatch.Program, listed bool, checked []mapwatch.Shape) {
-	inUse := make(map[uint32]bool)
-	for _, p := range programs {
-		for _, m := range p.Maps {
-			inUse[m.ID] = true
-		}
+	if changed {
+		sp.report()
 	}
-	existed := make(map[uint32]bool)
-	for _, s := range checked {
-		existed[s.ID] = true
-	}
-	used := make(map[namedTarget]bool)
-	for _, c := range sp.maps.targets {
-		key := namedTarget{c.Name, c.Target}
-		used[key] = sp.used[key]
-		b := sp.maps.byName[c.Name]
-		lost := false
-		if listed && b != nil && b.Kernel != nil {
-			id := writtenShape(b).ID
-			if !existed[id] {
-				continue
-			}
-			used[key] = used[key] || inUse[id]
-			lost = used[key] && !inUse[id] && b.staleBy == 0 // A stale map has a finding of its own.
-		}
-		if lost {
-			sp.board.Set(finding.ProgramGone(c.Name))
-		} else {
-			sp.board.Clear(finding.CodeProgramGone, c.Name)
-		}
-	}
-	sp.used = used
 }
 
 // writtenShape returns the shape of the kernel map at the target, with that map's real ID. If the
@@ -140,7 +157,10 @@ func (sp *stalePins) markUnused(programs []mapwatch.Program, listed bool, checke
 // kernel does not know.
 func writtenShape(b *binding) mapwatch.Shape {
 	s := b.HostShape()
-	s.ID = b.Kernel.IDs()[0]
+	s.ID = writtenID(b)
 	s.Target = b.Target
 	return s
 }
+
+// writtenID returns the ID of the kernel map at the target, or of the first of its inner maps.
+func writtenID(b *binding) uint32 { return b.Kernel.IDs()[0] }

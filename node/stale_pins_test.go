@@ -2,7 +2,6 @@ package node_test
 
 import (
 	"fmt"
-	"net/http"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -20,7 +19,7 @@ func TestStalePin(t *testing.T) {
 		p, _ := busyPair(t, nil)
 		p.B.Kernel.Unload(nodetest.Pin)
 		nodetest.Pass(20 * time.Second)
-		nodetest.WantVerdicts(t, p.B, 0, "")
+		nodetest.WantVerdicts(t, p.B, finding.Unfit, "no program uses it any longer")
 		larger := p.B.Map.Shape()
 		larger.Target, larger.MaxEntries = "id:2", 2*larger.MaxEntries
 		p.B.Kernel.AddMap(larger)
@@ -38,30 +37,4 @@ func TestStalePin(t *testing.T) {
 		p.B.Kernel.Unpin(larger.Target)
 		p.WantSync(t, true, "", "")
 	})
-}
-
-// TestProgramGone: only the switch program makes a host without its program unfit, and only for a
-// map that had a program.
-func TestProgramGone(t *testing.T) {
-	for _, hadProgram := range []bool{true, false} {
-		synctest.Test(t, func(t *testing.T) {
-			r := nodetest.New(t, 1, nodetest.LAN)
-			h := r.PrepareHost(0)
-			if !hadProgram {
-				h.Kernel.Unload(nodetest.Pin)
-			}
-			h.Up()
-			nodetest.Pass(20 * time.Second)
-			h.Kernel.Unload(nodetest.Pin)
-			nodetest.Pass(20 * time.Second)
-			for path, wantFit := range map[string]bool{
-				"/fitz": true, "/readyz": true, "/healthz": true, "/fitz?program=0": true,
-				"/fitz?program=1": !hadProgram, "/fitz?program=1&map=flows": !hadProgram,
-			} {
-				if answer := get(h.Member, path); (answer.Code == http.StatusOK) != wantFit {
-					t.Errorf("had a program: %t: %s answers %d %s", hadProgram, path, answer.Code, answer.Body)
-				}
-			}
-		})
-	}
 }

@@ -28,7 +28,10 @@ func fitnessOf(a api.Answer[api.Status], demand finding.Demand) fitness {
 // runSelf prints whether this host is fit to take over. It fails if not, with --wait only
 // after that time.
 func runSelf(ctx context.Context, c *call) error {
-	demand := finding.Demand{Maps: c.List("map"), Program: c.Text("program") == "true"}
+	demand := finding.DemandFor(c.List("map"))
+	if c.flags.Changed("program") {
+		demand.Program = c.Text("program") == "true"
+	}
 	var f fitness // f is the verdict on the last answer. api.Status does not have the findings.
 	query := func(ctx context.Context) (api.Answer[api.Status], error) {
 		a, err := c.agent.Status(ctx)

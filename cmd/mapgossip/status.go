@@ -141,7 +141,7 @@ func writeStatus(w io.Writer, s api.Status, filling []mapLine, now time.Time, wi
 		line("healthy", p.yesNo(s.Healthy))
 	}
 	more(reasons)
-	switch fit, _ := finding.Fit(s.Status, nil); {
+	switch fit, _ := finding.Fit(s.Status, nil, finding.Known(with.findings)...); {
 	case fit && with.reasons:
 		line("fit", p.good("yes")+": this host could take over from another one")
 	case !fit && (with.reasons || !with.columns): // A pipe has only the released lines, unless it asks for --wide.

@@ -9,15 +9,37 @@ import (
 	"github.com/mapgossip/mapgossip/node/status"
 )
 
-// Fit reports whether a host could take over, and the reasons if not. If names is not empty, only those
-// maps and the host as a whole count, so that one program's map does not keep another program waiting.
-// OfStatus explains known.
+// Fit reports whether a host meets the default Demand for these maps, and the reasons if not.
 func Fit(s status.Status, names []string, known ...Finding) (fit bool, reasons []string) {
-	if len(names) > 0 {
-		s = restrict(s, names, known)
+	return DemandFor(names).MetBy(s, known)
+}
+
+// Demand is what a health check asks of a host.
+type Demand struct {
+	// If Maps is not empty, only those maps and the host as a whole count, so that one program's map
+	// does not keep another program waiting.
+	Maps    []string
+	Program bool // Program demands that no map that counts has lost its program.
+}
+
+// DemandFor returns the default Demand. A check of the whole host demands the programs. A check of
+// named maps does not, because a loader waits for its maps before it loads its program.
+func DemandFor(names []string) Demand { return Demand{Maps: names, Program: len(names) == 0} }
+
+// MetBy reports whether a host could take over, and the reasons if not. OfStatus explains known.
+func (d Demand) MetBy(s status.Status, known List) (fit bool, reasons []string) {
+	if len(d.Maps) > 0 {
+		s = restrict(s, d.Maps, known)
+	}
+	s.Maps = slices.Clone(s.Maps)
+	for i := range s.Maps {
+		m := &s.Maps[i]
+		// An agent of release 0.8.0 has only the finding, and not the field.
+		isPosted := slices.ContainsFunc(known, func(f Finding) bool { return f.code == CodeProgramGone && f.Map == m.Name })
+		m.ProgramGone = d.Program && (m.ProgramGone || isPosted)
 	}
 	_, reasons = OfStatus(s, time.Time{}).Verdict(Unfit)
-	for _, name := range names {
+	for _, name := range d.Maps {
 		switch i := slices.IndexFunc(s.Maps, func(m status.MapStatus) bool { return m.Name == name }); {
 		case i < 0:
 			reasons = append(reasons, "this agent has no map named "+strconv.Quote(name)+": 'mapgossip maps' lists the names, and each needs a parameter of its own")
@@ -26,25 +48,6 @@ func Fit(s status.Status, names []string, known ...Finding) (fit bool, reasons [
 		}
 	}
 	return len(reasons) == 0 && s.Ready, append([]string{}, reasons...)
-}
-
-// Demand is what a health check asks of a host.
-type Demand struct {
-	Maps    []string // Maps is the argument names of Fit.
-	Program bool     // Program also demands that none of these maps has lost its program.
-}
-
-// MetBy is Fit for this demand.
-func (d Demand) MetBy(s status.Status, known List) (fit bool, reasons []string) {
-	fit, reasons = Fit(s, d.Maps, known...)
-	for _, f := range known {
-		counts := len(d.Maps) == 0 || slices.Contains(d.Maps, f.Map)
-		if d.Program && counts && f.code == CodeProgramGone {
-			fit = false
-			reasons = append(reasons, f.Evidence)
-		}
-	}
-	return fit, reasons
 }
 
 // restrict returns a copy of s without the problems of maps that are not in names.

@@ -49,3 +49,21 @@ func TestFitOfOneMapGivesOnlyItsReasons(t *testing.T) {
 		t.Errorf("the reasons are %q", reasons)
 	}
 }
+
+func TestLostProgramCountsForItsMap(t *testing.T) {
+	s := status.Status{Ready: true, Maps: []status.MapStatus{{Name: "flows", Bound: true}, {Name: "bans", Bound: true, ProgramGone: true}}}
+	for _, test := range []struct {
+		demand Demand
+		want   bool
+	}{
+		{Demand{}, true},
+		{DemandFor([]string{"bans"}), true},
+		{DemandFor(nil), false},
+		{Demand{Maps: []string{"bans"}, Program: true}, false},
+		{Demand{Maps: []string{"flows"}, Program: true}, true},
+	} {
+		if fit, reasons := test.demand.MetBy(s, nil); fit != test.want {
+			t.Errorf("%+v is met: %t, because %q", test.demand, fit, reasons)
+		}
+	}
+}

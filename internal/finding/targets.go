@@ -50,10 +50,21 @@ func UnmatchedPattern(pattern string) Finding {
 		Remedy: "start the program that pins the maps, or correct or remove the pattern"}
 }
 
-// ProgramGone returns the finding that no program uses a map any longer.
+// ProgramGone returns the finding that a kernel map has lost its last program. The map still has all
+// entries, so the host stays ready and in sync.
 func ProgramGone(mapName string) Finding {
-	return Finding{code: CodeProgramGone, Map: mapName, Evidence: "map " + mapName + ": no program uses it any longer",
-		Remedy: "load the program again, and keep traffic away from this host until then"}
+	return Finding{code: CodeProgramGone, Map: mapName, Kind: posted, Severity: Unfit, field: func(s *status.MapStatus) { s.ProgramGone = true },
+		Evidence: "map " + mapName + ": no program uses it any longer",
+		Remedy:   "this host is not fit until you load the program again, replace the kernel map, or remove the map's item from the configuration"}
+}
+
+// lostPrograms adds a finding for each map of this host that has lost its program.
+func (c *collector) lostPrograms() {
+	for _, m := range c.Maps {
+		if m.ProgramGone {
+			c.add(ProgramGone(m.Name))
+		}
+	}
 }
 
 // staleMaps adds a finding for each map that a member replicates although its programs have

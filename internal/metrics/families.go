@@ -111,6 +111,8 @@ func mapFamilies() []family {
 			func(m status.MapStatus) float64 { return truth(m.Error != "") }),
 		ofMap("map_layouts_differ", "1 if living members have maps of this name with different types, sizes or offsets of struct members (mapgossip maps lists them).",
 			func(m status.MapStatus) float64 { return truth(m.Layouts != "") }),
+		ofMap("map_program_gone", "1 if a program has used the kernel map and none uses it now, so that this host is not fit (/fitz).",
+			func(m status.MapStatus) float64 { return truth(m.ProgramGone) }),
 		ofMap("map_entries", "Entries that this member knows, without tombstones.",
 			func(m status.MapStatus) float64 { return float64(m.Entries) }),
 		ofMap("map_max_entries", "Entries that the kernel map can hold.",

@@ -166,6 +166,9 @@ type MapStatus struct {
 	// should, because the budget or the host lacks CPU time. It is 0 if they are on time.
 	Lateness float64 `json:"lateness_seconds,omitempty"`
 
+	// ProgramGone means that a program has used this kernel map, and that none uses it now. The
+	// host is then not fit to take over.
+	ProgramGone bool `json:"program_gone,omitempty"`
 	// Purged is how many entries of other hosts a program of this host has deleted at once, if
 	// these were most of them. It is 0 again after an hour.
 	Purged int `json:"purged,omitempty"`

@@ -41,10 +41,8 @@ func Replacements(kernel mapwatch.Kernel, programs []mapwatch.Program, replicate
 		}
 	}
 	if len(found) > 0 { // Outer maps can be large, so they are read only if a map looks stale.
-		for _, inner := range (Setup{Kernel: kernel}).reachOf(programs, nil).inner {
-			for _, id := range inner {
-				delete(found, id)
-			}
+		for _, id := range innerMaps(kernel, programs) {
+			delete(found, id)
 		}
 	}
 	for _, s := range replicated {
@@ -58,6 +56,32 @@ func Replacements(kernel mapwatch.Kernel, programs []mapwatch.Program, replicate
 		}
 	}
 	return found
+}
+
+// InUse returns the IDs of the kernel maps that the programs use. Outer maps can be large, so their
+// inner maps are included only if an expected map has no program that uses it directly. Reading an
+// outer map needs CAP_SYS_ADMIN. The result is never nil.
+func InUse(kernel mapwatch.Kernel, programs []mapwatch.Program, expected []uint32) map[uint32]bool {
+	used := make(map[uint32]bool)
+	for _, p := range programs {
+		for _, m := range p.Maps {
+			used[m.ID] = true
+		}
+	}
+	if slices.ContainsFunc(expected, func(id uint32) bool { return !used[id] }) {
+		for _, id := range innerMaps(kernel, programs) {
+			used[id] = true
+		}
+	}
+	return used
+}
+
+// innerMaps returns the IDs of the maps in those outer maps that the programs use and that can be read.
+func innerMaps(kernel mapwatch.Kernel, programs []mapwatch.Program) (ids []uint32) {
+	for _, inner := range (Setup{Kernel: kernel}).reachOf(programs, nil).inner {
+		ids = append(ids, inner...)
+	}
+	return ids
 }
 
 func isNamesake(m mapwatch.ProgramMap, s mapwatch.Shape) bool {

@@ -26,6 +26,10 @@ func (f Func) Subscribe(on *Hooks) { f(on) }
 // order in which they were added. They run for every map, so a feature returns early from maps that
 // do not use it.
 type Hooks struct {
+	// Opened runs once in node.New, when the maps are open and the state is restored. The cluster
+	// is not open yet.
+	Opened Hook[func()]
+
 	// These hooks follow the life of a map.
 	Added    Hook[func(m *Map)] // The map is new. It may have no kernel map yet.
 	Rebound  Hook[func(m *Map)] // The Node has opened another kernel map for m, or the same one again.
