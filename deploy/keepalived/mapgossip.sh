@@ -2,7 +2,7 @@
 # keepalived runs this as /usr/libexec/keepalived/mapgossip.sh. Red Hat's SELinux policy lets only the
 # programs in that directory connect to the agent.
 #
-#   mapgossip.sh fit       exits with 0 if this host could take over, and still has its program
+#   mapgossip.sh fit       exits with 0 if this host could take over
 #   mapgossip.sh ADDRESS   this host has got or lost ADDRESS
 #
 # The host that has the address takes over, the other one goes on standby. Several of these scripts
@@ -11,7 +11,7 @@
 # five minutes.
 
 if [ "$1" = fit ]; then
-	exec mapgossip status --self --program
+	exec mapgossip status --self
 fi
 
 # keepalived adds arguments that say what has changed. When it stops, it leaves its scripts one

@@ -131,6 +131,15 @@ groups:
           summary: "Map {{ $labels.map }} is not bound on {{ $labels.instance }}"
           description: "The target is not a map, or is a map of other sizes, so nothing is captured or written. Start the loader that pins the map, or fix --map; the agent binds the map as soon as it exists. `mapgossip maps` has the error."
 
+      - alert: MapgossipProgramGone
+        expr: mapgossip_map_program_gone == 1
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "No program uses map {{ $labels.map }} on {{ $labels.instance }} any longer"
+          description: "The map is still replicated, but its program is gone, so this host is not fit to carry traffic. Start the loader again. If the program is gone for good, remove the map from the agent's configuration."
+
       - alert: MapgossipLayoutsDiffer
         expr: mapgossip_map_layouts_differ == 1
         for: 1h

@@ -23,6 +23,7 @@ tests:
       - {series: 'mapgossip_map_pending_apply{job="mapgossip",instance="lb-1",map="flows"}', values: "3x120"}
       - {series: 'mapgossip_map_tombstones_held_back{job="mapgossip",instance="lb-1",map="flows"}', values: "0x120"}
       - {series: 'mapgossip_map_load_refused{job="mapgossip",instance="lb-1",map="flows"}', values: "0x120"}
+      - {series: 'mapgossip_map_program_gone{job="mapgossip",instance="lb-1",map="flows"}', values: "0x120"}
       - {series: 'mapgossip_capture_dropped_total{job="mapgossip",instance="lb-1",map="flows"}', values: "0+60x120"}
       - {series: 'mapgossip_capture_missed_total{job="mapgossip",instance="lb-1",map="flows"}', values: "0+60000x120"} # These are other programs' maps.
       - {series: 'mapgossip_capture_missed_found_total{job="mapgossip",instance="lb-1",map="flows"}', values: "0+60x120"}
@@ -57,6 +58,7 @@ tests:
       - {series: 'mapgossip_map_pending_apply{job="mapgossip",instance="lb-2",map="acl"}', values: "0x120"}
       - {series: 'mapgossip_map_tombstones_held_back{job="mapgossip",instance="lb-2",map="acl"}', values: "1x120"}
       - {series: 'mapgossip_map_load_refused{job="mapgossip",instance="lb-2",map="acl"}', values: "1x120"}
+      - {series: 'mapgossip_map_program_gone{job="mapgossip",instance="lb-2",map="flows"}', values: "1x120"}
       - {series: 'mapgossip_map_bound{job="mapgossip",instance="lb-2",map="flows"}', values: "1x120"}
       - {series: 'mapgossip_map_error{job="mapgossip",instance="lb-2",map="flows"}', values: "1x120"}
       - {series: 'mapgossip_map_pending_apply{job="mapgossip",instance="lb-2",map="flows"}', values: "40x120"}
@@ -108,6 +110,7 @@ tests:
           - {labels: '{alertname="MapgossipFutureTimes",instance="lb-2",map="flows"}', value: 1}
           - {labels: '{alertname="MapgossipNotEncrypted",instance="lb-1"}', value: 1}
           - {labels: '{alertname="MapgossipMapUnbound",instance="lb-2",map="acl"}', value: 1}
+          - {labels: '{alertname="MapgossipProgramGone",instance="lb-2",map="flows"}', value: 1}
           - {labels: '{alertname="MapgossipLayoutsDiffer",instance="lb-2",map="peers"}', value: 1}
           - {labels: '{alertname="MapgossipMapAlone",instance="lb-2",map="acl"}', value: 1}
           - {labels: '{alertname="MapgossipMapFull",instance="lb-2",map="flows"}', value: 1}
