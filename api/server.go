@@ -80,8 +80,8 @@ const index = `mapgossip agent
 /readyz                                  200, or 503 with what is missing until the maps hold what the cluster knows
 /readyz?rollout                          the same, but 200 while entries wait for room, an interface or a clock: for roll-outs
 /fitz                                    200 if this host could carry the traffic of another one now, or 503 with the reasons
-/fitz?map=NAME                           the same for one map, which must exist and be filled; map is repeatable
-/fitz?program=1                          the same, but also 503 if a map has lost its program: not for loaders or startup probes
+/fitz?map=NAME                           for loaders: the same for one map, which must exist and be filled, but needs no program; map is repeatable
+/fitz?program=1                          1: a map that has lost its program gives 503, also with map; 0: it does not, also without map
 /metrics                                 for Prometheus
 /metrics?members=few                     the same, but only neighbours and some members in trouble have series of their own
 /v1/status                               all of it

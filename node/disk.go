@@ -237,6 +237,7 @@ func (d *stateDir) appendMeta() {
 	boot := d.boot()
 	kept := stateMeta{Known: d.cluster.Known(), Cluster: d.cluster.Identity(), Host: d.view.Save(boot), NamesAt: d.maps.namesAt, Roles: d.maps.roles, Maps: make(map[string]mapMeta, len(d.maps.all))}
 	kept.Rollout, kept.Dropped = d.rollout.savedRollout, d.former.byName
+	kept.Used = d.maps.used
 	for _, f := range d.former.byName {
 		maps.Copy(kept.Maps, f.parked)
 	}
@@ -329,6 +330,7 @@ func (d *stateDir) open(config Config, with restorer) error {
 		return stateFault(err)
 	}
 	d.dir, d.known, d.identity = dir, kept.Known, kept.Cluster
+	d.maps.used = kept.Used.ofBoot(d.boot())
 	d.recallRoles(&kept)
 	if kept.Roles.Boot == d.boot() { // after a reboot, keepalived gives the roles anew
 		d.maps.roles = kept.Roles

@@ -37,6 +37,8 @@ type stateMeta struct {
 	Rollout savedRollout `json:"rollout,omitzero"`
 	// Dropped has the maps that are no longer replicated in that form, see formerMaps.
 	Dropped map[string]*formerMap `json:"dropped,omitempty"`
+	// Used has the kernel maps that had a program, see programLoss. Releases up to 0.8.0 ignore it.
+	Used usedMaps `json:"used,omitempty"`
 	// Members has the node IDs to which the packed watermarks (mapMeta.Marks) refer by index.
 	Members []string `json:"members,omitempty"`
 }

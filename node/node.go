@@ -164,6 +164,9 @@ func New(config Config) (_ *Node, err error) {
 			b.State.Standby.Resume(b.saved.Standby)
 		}
 	}
+	for _, f := range n.on.Opened {
+		f()
+	}
 	if err := n.capture.firstWatch(n.disk.replays); err != nil {
 		return nil, err
 	}

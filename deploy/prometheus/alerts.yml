@@ -118,7 +118,7 @@ groups:
           severity: info
         annotations:
           summary: "mapgossip on {{ $labels.instance }} does not encrypt"
-          description: "Anyone who reaches the agent's port can read and change replicated maps. Create a key with `mapgossip keygen`, give it to all members with --keyring, and restart all agents. On a network that nobody else uses, remove this rule."
+          description: "Anyone who reaches the agent's port can read and change replicated maps. Create a key with `mapgossip keygen`, give it to all members, and restart all agents without `insecure`. On a network that nobody else uses, remove this rule."
 
       # Maps
 

@@ -213,6 +213,9 @@ func statusLine(s node.Status) string {
 	case !s.InSync:
 		text = "not in sync, " + members + ": 'mapgossip status' says with whom not"
 	}
+	if fit, reasons := finding.Fit(s, nil); s.InSync && !fit { // The other texts already report a fault.
+		text += "; not fit: " + strings.Join(reasons, "; ")
+	}
 	if !s.Healthy {
 		text += "; needs a human: " + strings.Join(s.Unhealthy, "; ")
 	}

@@ -122,7 +122,11 @@ func TestSupervisorThatIsDeaf(t *testing.T) {
 
 func TestStatusLine(t *testing.T) {
 	sick := fake.Sick()
+	unloaded := fake.Well()
+	unloaded.Maps[0].ProgramGone = true
 	for want, s := range map[string]node.Status{
+		"in sync, with 1 other member; not fit: map flows: no program uses it any longer": unloaded,
+
 		"in sync, with 1 other member": fake.Well(),
 		"not ready: map acl: 2 entries are not in the kernel map: map is full; needs a human: 2 members have the node ID lb-9; " +
 			"map acl: 2 entries are not in the kernel map: map is full": sick,

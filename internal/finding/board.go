@@ -20,8 +20,8 @@ const (
 )
 
 // Board holds the findings of a running agent. Any part of the agent can put a finding there. The
-// board logs it once, and the status, the page and /v1/status show it. Such a finding changes no
-// verdict. Safe for concurrent use.
+// board logs it once, and the status, the page and /v1/status show it. Such a finding changes a
+// verdict only through a field of the status, see Fill. Safe for concurrent use.
 type Board struct {
 	log *slog.Logger
 

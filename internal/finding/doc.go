@@ -13,8 +13,8 @@
 //	suggest                        Question                           a comment for each
 //
 // The severity of a finding says which verdicts it turns to no. Findings about programs have no
-// severity other than Harmful or Suspect, so they fail no health probe. StaleMap is the exception,
-// because it is certain.
+// severity other than Harmful or Suspect, so they fail no health probe. StaleMap and ProgramGone
+// are the exceptions, because they are certain.
 //
 // Any part of a running agent can put a further finding on the Board, which logs it once. Each
 // finding has a Code, by which views group and programs select.

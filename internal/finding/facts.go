@@ -82,6 +82,7 @@ func Of(facts Facts) List {
 	c.rolloutHold()
 	c.patterns()
 	c.staleMaps()
+	c.lostPrograms()
 	for _, m := range c.Maps {
 		c.localMap(m)
 	}

@@ -37,5 +37,5 @@ func UnfilledWarning(v any, mapName string) string {
 		return ""
 	}
 	return "map " + mapName + " is not filled yet, so entries of the cluster may be missing (" + why + "): " +
-		"wait with 'mapgossip status --self --wait 5m', or ask another host"
+		"wait with 'mapgossip status --self --map " + mapName + " --wait 5m', or ask another host"
 }

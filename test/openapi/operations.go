@@ -109,7 +109,7 @@ func operations() map[string]operation {
 			query: []parameter{{"rollout", text, "With any value: also 200 while entries wait for capacity, an interface or a clock."}}},
 		"/fitz": {id: "getFit", summary: "200 if this host could carry the traffic of another one, or 503 with the reasons.", answer: health, probe: true,
 			query: []parameter{{"map", repeated, "Judge only these maps, which must exist and be filled."},
-				{"program", boolean, "Also answer 503 if a map has lost the program that used it."}}},
+				{"program", boolean, "Whether to answer 503 if a map has lost the program that used it. The default is true without map, and false with map."}}},
 
 		"/debug/pprof/": {id: "getProfile", summary: "A profile of the Go runtime, such as heap.", answer: content{"*/*": nil},
 			query: []parameter{seconds, {"debug", number, "Above 0: answer in text."}}},

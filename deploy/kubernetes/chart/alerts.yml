@@ -118,7 +118,7 @@ groups:
           severity: info
         annotations:
           summary: "mapgossip on {{ $labels.instance }} does not encrypt"
-          description: "Anyone who reaches the agent's port can read and change replicated maps. Create a key with `mapgossip keygen`, give it to all members with --keyring, and restart all agents. On a network that nobody else uses, remove this rule."
+          description: "Anyone who reaches the agent's port can read and change replicated maps. Create a key with `mapgossip keygen`, give it to all members, and restart all agents without `insecure`. On a network that nobody else uses, remove this rule."
 
       # Maps
 
@@ -130,6 +130,15 @@ groups:
         annotations:
           summary: "Map {{ $labels.map }} is not bound on {{ $labels.instance }}"
           description: "The target is not a map, or is a map of other sizes, so nothing is captured or written. Start the loader that pins the map, or fix --map; the agent binds the map as soon as it exists. `mapgossip maps` has the error."
+
+      - alert: MapgossipProgramGone
+        expr: mapgossip_map_program_gone == 1
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "No program uses map {{ $labels.map }} on {{ $labels.instance }} any longer"
+          description: "The map is still replicated, but its program is gone, so this host is not fit to carry traffic. Start the loader again. If the program is gone for good, remove the map from the agent's configuration."
 
       - alert: MapgossipLayoutsDiffer
         expr: mapgossip_map_layouts_differ == 1

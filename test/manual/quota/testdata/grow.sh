@@ -45,7 +45,7 @@ upgrade() {
 	local host others=()
 	for host in "${hosts[@]}"; do [ "$host" = "$1" ] || others+=("$host"); done
 	traffic "${others[@]}"
-	on "$1" "mapgossip status --self --wait 5m" >"/run/$1-status.log"
+	on "$1" "mapgossip status --self --map rules --map clients --wait 5m" >"/run/$1-status.log"
 	if [ "$mode" = embedded ]; then
 		kill "$(<"/run/$1.pid")"
 		await test ! -e "/proc/$(<"/run/$1.pid")/exe"
