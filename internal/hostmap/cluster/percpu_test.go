@@ -3,6 +3,7 @@ package cluster
 import (
 	"encoding/binary"
 	"errors"
+	"net/netip"
 	"slices"
 	"strings"
 	"testing"
@@ -161,6 +162,7 @@ func TestPerCPUOption(t *testing.T) {
 		kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/m", Type: mapType})
 		c := node.DefaultConfig()
 		c.Node, c.Kernel = "n", kernel
+		c.Bind = netip.MustParseAddrPort("127.0.0.1:0")
 		c.Maps = []node.MapConfig{{Name: "m", Target: "/sys/fs/bpf/m", MapOptions: node.MapOptions{PerCPU: option}}}
 		if _, err := node.New(c); !errors.Is(err, node.ErrConfig) || !strings.Contains(err.Error(), "percpu=same") {
 			t.Errorf("%s with percpu=%q: %v", mapType, option, err)

@@ -3,6 +3,7 @@ package lifetime_test
 import (
 	"errors"
 	"fmt"
+	"net/netip"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -254,6 +255,7 @@ func TestTimerRefused(t *testing.T) {
 	kernel.AddMap(mapwatch.Shape{Target: nodetest.Pin, Type: mapwatch.TypeArray, KeyBytes: 4, ValueBytes: 8, MaxEntries: 1})
 	c := node.DefaultConfig()
 	c.Node, c.Kernel, c.Maps = "n", kernel, []node.MapConfig{{Name: "flows", Target: nodetest.Pin, MapOptions: node.MapOptions{Timer: time.Minute, Deletes: node.DeletesNewest}}}
+	c.Bind = netip.MustParseAddrPort("127.0.0.1:0")
 	if _, err := node.New(c); !errors.Is(err, mapwatch.ErrUnsupported) {
 		t.Errorf("a map without timers: %v", err)
 	}
