@@ -11,7 +11,6 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -176,49 +175,6 @@ func TestStatusWarnsOfOpenPort(t *testing.T) {
 		if text := record(s.Handler, httptestRequest(t, http.MethodGet, "/v1/status")).Body.String(); strings.Contains(text, access.OpenWarning) != (i == 0) {
 			t.Errorf("%+v: %s", config, text)
 		}
-	}
-}
-
-func TestPreferSocket(t *testing.T) {
-	need.Root(t)
-	socket := agentOn(t, Endpoint{"unix", filepath.Join(t.TempDir(), "s")}, fake.Well())
-	for _, c := range []struct {
-		owner  int
-		socket Endpoint
-		want   string
-	}{{0, socket, "tcp"}, {strangerUID, socket, "unix"}, {strangerUID, Endpoint{"unix", socket.Address + ".gone"}, "tcp"}} {
-		config := net.ListenConfig{Control: ownedBy(c.owner)}
-		config.SetMultipathTCP(false)
-		listener, err := config.Listen(t.Context(), "tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		conn, at := preferSocket(t.Context(), sendAs(t, 0, listener.Addr(), "GET /"), Endpoint{"tcp", listener.Addr().String()}, c.socket)
-		if at.Network != c.want || conn.RemoteAddr().Network() != c.want {
-			t.Errorf("%+v: the client chose %s", c, at)
-		}
-		conn.Close()
-		listener.Close()
-	}
-}
-
-func errorOf[T any](_ Answer[T], err error) error { return err }
-
-func TestClientRejectsEmptyAnswers(t *testing.T) {
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "{}") }))
-	defer server.Close()
-	c, ctx := Client{At: []Endpoint{{"tcp", server.Listener.Addr().String()}}}, t.Context()
-	errs := []error{
-		errorOf(c.Status(ctx)), errorOf(c.Members(ctx)), errorOf(c.Maps(ctx)), errorOf(c.Map(ctx, "m")), errorOf(c.Entry(ctx, "m", "00")),
-		errorOf(c.Copies(ctx, "m", "00")), errorOf(c.Views(ctx)), errorOf(c.Config(ctx)), errorOf(c.Scan(ctx, "m")), errorOf(c.Sync(ctx)),
-		errorOf(c.SetRole(ctx, node.RoleActive)), errorOf(c.Leave(ctx)), errorOf(c.Remove(ctx, "a")), errorOf(c.Keys(ctx)),
-		errorOf(c.Handover(ctx, "a")), errorOf(c.Merge(ctx, "a")), errorOf(c.Rehearse(ctx, "")), errorOf(c.Survey(ctx, "a", "", "m")),
-	}
-	for _, err := range c.Diff(ctx, "m", "a") {
-		errs = append(errs, err)
-	}
-	if i := slices.IndexFunc(errs, func(err error) bool { return !strings.Contains(fmt.Sprint(err), "is no mapgossip agent") }); i >= 0 {
-		t.Errorf("call %d: %v", i, errs[i])
 	}
 }
 

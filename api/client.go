@@ -11,7 +11,6 @@ import (
 	"net"
 	"net/http"
 	"net/url"
-	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -24,8 +23,10 @@ import (
 const (
 	// DefaultHTTP is where an agent listens unless its --http says otherwise.
 	DefaultHTTP = "127.0.0.1:7947"
-	// unitSocket is where the agent of deploy/systemd listens.
-	unitSocket = "/run/mapgossip/http.sock"
+	// The agent of deploy/systemd listens at unitSocket.
+	unitDirectory  = "/run/mapgossip"
+	unitSocket     = unitDirectory + "/http.sock"
+	defaultKeyring = "/etc/mapgossip/keyring"
 )
 
 const (
@@ -33,6 +34,8 @@ const (
 	askTimeout     = 15 * time.Second          // longer than an agent takes to say that it cannot answer
 	workTimeout    = longTimeout + time.Minute // longer than an agent takes to read its largest map
 	maxAnswerBytes = 64 << 20
+
+	fingerprintDigits = 16
 )
 
 // Client asks a running agent. The zero Client asks the agent of this host, wherever it
@@ -45,6 +48,8 @@ const (
 type Client struct {
 	At   []Endpoint // the first one that accepts a connection is asked
 	only []string   // see Only
+	// sendsKey means that the request holds a key of the keyring, see checkRecipient.
+	sendsKey bool
 }
 
 // Answer is what an agent answered.
@@ -173,24 +178,32 @@ func (c Client) Keys(ctx context.Context) (Answer[Keys], error) {
 	return read[Keys](ctx, c, "/v1/keys")
 }
 
-// InstallKey gives all members a key to decrypt with. The zero Client tries the socket of the
-// systemd unit first: any user of the host could listen at DefaultHTTP, and get the key.
+// InstallKey gives all members a key to decrypt with. Any user can listen on a free port, so
+// InstallKey sends the key only to a process of this host that runs as root or as the agent's user.
+// The client takes three users for the agent's: the caller, and the owners of /etc/mapgossip/keyring
+// and of /run/mapgossip. To reach an agent of any other user, call InstallKey as that user.
 func (c Client) InstallKey(ctx context.Context, key []byte) (Answer[Keys], error) {
-	if len(c.At) == 0 {
-		c.At = c.places()
-		slices.Reverse(c.At)
-	}
+	c.sendsKey = true
 	return change[Keys](ctx, c, "/v1/keys/install", base64.StdEncoding.EncodeToString(key))
 }
 
 // UseKey makes all members encrypt with a key that they have.
 func (c Client) UseKey(ctx context.Context, fingerprint string) (Answer[Keys], error) {
-	return change[Keys](ctx, c, "/v1/keys/"+url.PathEscape(fingerprint)+"/use", "")
+	return c.changeKey(ctx, fingerprint, "use")
 }
 
 // RemoveKey makes all members forget a key.
 func (c Client) RemoveKey(ctx context.Context, fingerprint string) (Answer[Keys], error) {
-	return change[Keys](ctx, c, "/v1/keys/"+url.PathEscape(fingerprint)+"/remove", "")
+	return c.changeKey(ctx, fingerprint, "remove")
+}
+
+// changeKey sends no text that is long enough to be a key, because a user may paste the key in place
+// of its fingerprint.
+func (c Client) changeKey(ctx context.Context, fingerprint, verb string) (Answer[Keys], error) {
+	if len(fingerprint) > fingerprintDigits {
+		return Answer[Keys]{}, fmt.Errorf("%s key: a fingerprint has %d hex digits, and this text is longer: 'mapgossip keys' lists the fingerprints", verb, fingerprintDigits)
+	}
+	return change[Keys](ctx, c, "/v1/keys/"+url.PathEscape(fingerprint)+"/"+verb, "")
 }
 
 // Get returns the answer to any path as it came, such as that to /metrics.
@@ -295,6 +308,12 @@ func (c Client) send(ctx context.Context, method, path string, body io.Reader) (
 	conn, at, err := c.dial(ctx)
 	if err != nil {
 		return nil, err
+	}
+	if c.sendsKey {
+		if err := checkRecipient(ctx, conn, at, defaultKeyring, unitDirectory); err != nil {
+			conn.Close()
+			return nil, err
+		}
 	}
 	transport := &http.Transport{
 		DisableKeepAlives: true,

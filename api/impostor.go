@@ -3,8 +3,11 @@ package api
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"net"
+	"os"
 	"slices"
+	"syscall"
 
 	"github.com/mapgossip/mapgossip/internal/access"
 	"github.com/mapgossip/mapgossip/internal/sockowner"
@@ -29,6 +32,33 @@ func preferSocket(ctx context.Context, conn net.Conn, at, socket Endpoint) (net.
 	}
 	conn.Close()
 	return trusted, socket
+}
+
+// checkRecipient returns an error unless the other end of conn belongs to root or to the agent's
+// user. It judges the connection itself, because a listener can be replaced at any time.
+//
+// A listener cannot vouch for itself. So the agent's user is the caller, or the owner of one of
+// agentFiles, which only root can give to a user.
+func checkRecipient(ctx context.Context, conn net.Conn, at Endpoint, agentFiles ...string) error {
+	uid, known := sockowner.Server(ctx, conn)
+	if !known && ctx.Err() != nil {
+		return at.unreachable(endOf(ctx, ctx.Err()))
+	}
+	if !known {
+		return fmt.Errorf("the key was not sent, because it is unknown which user listens at %s: "+
+			"run the command on the agent's host and in its container, with a loopback address or unix:PATH in --http", at)
+	}
+	ownsFile := slices.ContainsFunc(agentFiles, func(path string) bool { return owns(uid, path) })
+	if access.IsRootOrSelf(uid) || ownsFile {
+		return nil
+	}
+	return fmt.Errorf("the key was not sent, because the program at %s belongs to user %s, and any user can imitate an agent: "+
+		"if you run the agent as that user, run the command as that user, too; otherwise end that program, and start the agent", at, access.Caller{UID: uid, Known: true})
+}
+
+func owns(uid uint32, path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.Sys().(*syscall.Stat_t).Uid == uid
 }
 
 // isFromAgent reports whether a has the fields that every release sends in such an answer. It

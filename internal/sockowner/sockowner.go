@@ -6,12 +6,14 @@
 package sockowner
 
 import (
+	"context"
 	"net"
 	"net/netip"
 	"os"
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -21,6 +23,9 @@ const (
 	established = 1
 	listening   = 10
 )
+
+// acceptPoll is how often Server asks whether a connection has been accepted.
+const acceptPoll = 10 * time.Millisecond
 
 // socket is the kernel's description of a TCP socket. Its addresses are canonical.
 type socket struct {
@@ -46,7 +51,7 @@ func (s socket) listens(at netip.AddrPort) bool {
 // end is on another host, or if the client has closed it in either direction.
 func Client(client, server netip.AddrPort) (uid uint32, known bool) {
 	client, server = canonical(client), canonical(server)
-	if !client.Addr().IsLoopback() && client.Addr() != server.Addr() {
+	if !isLocal(client, server) {
 		return 0, false
 	}
 	return owner(client, server, func(s socket) bool { return s.connects(client, server) })
@@ -57,6 +62,44 @@ func Listener(at netip.AddrPort) (uid uint32, known bool) {
 	at = canonical(at)
 	// No connection has the remote port 0, so the kernel answers with the listener.
 	return owner(at, netip.AddrPortFrom(at.Addr(), 0), func(s socket) bool { return s.listens(at) })
+}
+
+// Server returns the owner of the server's end of a connection that this process has dialed. Over
+// TCP, it waits until the server has accepted the connection or ctx ends, because some kernels
+// report an unaccepted socket as root's. The owner is unknown if that end is on another host.
+func Server(ctx context.Context, conn net.Conn) (uid uint32, known bool) {
+	switch conn := conn.(type) {
+	case *net.UnixConn:
+		return Peer(conn)
+	case *net.TCPConn:
+		return accepter(ctx, conn.LocalAddr().(*net.TCPAddr).AddrPort(), conn.RemoteAddr().(*net.TCPAddr).AddrPort())
+	}
+	return 0, false
+}
+
+func accepter(ctx context.Context, client, server netip.AddrPort) (uid uint32, known bool) {
+	client, server = canonical(client), canonical(server)
+	if !isLocal(server, client) {
+		return 0, false
+	}
+	for {
+		// The listener is queried first, because it may accept and close between the two queries.
+		_, mayAccept := Listener(server)
+		uid, known = owner(server, client, func(s socket) bool { return s.connects(server, client) })
+		if known || !mayAccept {
+			return uid, known
+		}
+		select {
+		case <-ctx.Done():
+			return 0, false
+		case <-time.After(acceptPoll):
+		}
+	}
+}
+
+// isLocal reports whether the far end of a connection is on the host of the near end.
+func isLocal(far, near netip.AddrPort) bool {
+	return far.Addr().IsLoopback() || far.Addr() == near.Addr()
 }
 
 // Peer returns the user who opened the other end of a unix socket.

@@ -1,6 +1,7 @@
 package sockowner
 
 import (
+	"context"
 	"net"
 	"net/netip"
 	"os"
@@ -75,6 +76,31 @@ func TestOwners(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// Until the server accepts, the kernel's report about its end proves nothing.
+func TestServerIsKnownOnceItAccepts(t *testing.T) {
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	defer listener.Close()
+	conn, err := net.Dial("tcp", listener.Addr().String())
+	must(t, err)
+	defer conn.Close()
+	if uid, known := Server(ended, conn); known {
+		t.Errorf("an unaccepted connection counts as that of user %d", uid)
+	}
+	accepted, err := listener.Accept()
+	must(t, err)
+	must(t, listener.Close())
+	if uid, known := Server(ended, conn); !known || int(uid) != os.Geteuid() {
+		t.Errorf("accepted: %d, %v", uid, known)
+	}
+	must(t, accepted.Close())
+	if uid, known := Server(t.Context(), conn); known {
+		t.Errorf("a closed connection counts as that of user %d", uid)
 	}
 }
 
