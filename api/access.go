@@ -51,16 +51,16 @@ func (s *Server) guarded(next http.Handler) http.Handler {
 // allow refuses the callers that the level does not admit, and logs the user of each command.
 func (s *Server) allow(level access.Level, h http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		if level.LocalOnly() {
+		if level == access.Command {
 			if err := fromHere(r); err != nil {
 				answer(w, http.StatusForbidden, Error{err.Error()})
 				return
 			}
 		}
-		caller := sync.OnceValue(func() access.Caller { return callerOf(r) })
+		caller := sync.OnceValue(func() access.Caller { return s.callerOf(r) })
 		err := s.admit(s.policy.Load(), level, r, caller)
-		if level.LocalOnly() && r.Method != http.MethodGet {
-			s.logCommand(r, level, caller(), err == nil)
+		if level == access.Command && r.Method != http.MethodGet {
+			s.logCommand(r, caller(), err == nil)
 		}
 		if err != nil {
 			answer(w, http.StatusForbidden, Error{err.Error()})
@@ -70,18 +70,19 @@ func (s *Server) allow(level access.Level, h http.HandlerFunc) http.HandlerFunc 
 	}
 }
 
-// admit applies the policy to a request. If the request is admitted because of its user, it must also name this host:
+// admit applies the policy to a request. An operator's request must also name this host:
 // any site can make its own name resolve to this host, and so borrow the user of a browser here (DNS rebinding).
 func (s *Server) admit(policy *access.Policy, level access.Level, r *http.Request, identify func() access.Caller) error {
-	byUser := false
-	err := policy.Check(level, func() access.Caller {
-		byUser = true
-		return identify()
-	})
-	if err == nil && byUser && !overUnix(r) && !s.isOwnHost(withoutPort(r.Host)) {
+	if level == access.Public {
+		return nil
+	}
+	if err := policy.Check(identify()); err != nil {
+		return err
+	}
+	if !overUnix(r) && !s.isOwnHost(withoutPort(r.Host)) {
 		return fmt.Errorf("the request is for host %q, and operators must use an address of this host, or its host name; or %s", r.Host, listHost)
 	}
-	return err
+	return nil
 }
 
 // isOwnHost reports whether host is an IP address, or a name that no other site controls: localhost, this
@@ -113,9 +114,9 @@ func withoutPort(address string) string {
 	return strings.TrimSuffix(strings.TrimPrefix(address, "["), "]")
 }
 
-func (s *Server) logCommand(r *http.Request, level access.Level, caller access.Caller, allowed bool) {
+func (s *Server) logCommand(r *http.Request, caller access.Caller, allowed bool) {
 	path := r.URL.RequestURI()
-	if level == access.Keys { // A user may paste a key in place of its fingerprint.
+	if strings.Contains(r.Pattern, "/keys/") { // A user may paste a key in place of its fingerprint.
 		path = r.Pattern
 	}
 	command := fmt.Sprintf("%s %.200s", r.Method, path)
@@ -131,7 +132,7 @@ func (s *Server) logKey(r *http.Request, key json.RawMessage) {
 	var text bytes.Buffer
 	_ = json.Compact(&text, key) // The body was decoded, so only a missing key fails.
 	s.log.Info("key of the command", "command", fmt.Sprintf("%s %.200s", r.Method, r.URL.RequestURI()),
-		"key", fmt.Sprintf("%.500s", strings.Trim(text.String(), `"`)), "user", callerOf(r).String())
+		"key", fmt.Sprintf("%.500s", strings.Trim(text.String(), `"`)), "user", s.callerOf(r).String())
 }
 
 // recheck returns a function that fails once a reload has withdrawn the caller's access. A stream calls
@@ -141,7 +142,7 @@ func (s *Server) recheck(level access.Level, r *http.Request) func() error {
 	var err error
 	return func() error {
 		if policy := s.policy.Load(); policy != checked {
-			checked, err = policy, s.admit(policy, level, r, func() access.Caller { return callerOf(r) })
+			checked, err = policy, s.admit(policy, level, r, func() access.Caller { return s.callerOf(r) })
 		}
 		return err
 	}

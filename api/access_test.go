@@ -3,8 +3,8 @@ package api
 import (
 	"bufio"
 	"context"
-	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"net"
 	"net/http"
@@ -48,17 +48,17 @@ func TestRouteLevels(t *testing.T) {
 	server := httptest.NewServer(s.Handler)
 	defer server.Close()
 	for _, c := range []struct {
-		method, paths        string
-		byDefault, otherwise bool // whether a stranger is admitted without and with operators
+		method, paths string
+		public        bool
 	}{
-		{"GET", "/ /healthz /readyz /fitz /metrics /v1/status /v1/members /v1/maps /v1/maps/flows /v1/convergence /v1/keys /v1/config", true, true},
+		{"GET", "/ /healthz /readyz /fitz /metrics /v1/status /v1/overview /v1/members /v1/maps /v1/maps/flows /v1/convergence /v1/keys /v1/config", true},
 		{"GET", "/v1/maps/m/entries /debug/maps/m/entries /v1/maps/m/entries/00 /v1/maps/m/entries/00/members /v1/maps/m/entries/00/8 " +
-			"/v1/maps/m/entries/00/8/members /v1/maps/m/watch /v1/maps/m/diff /v1/rehearsal /v1/survey /debug/pprof/cmdline", true, false},
-		{"POST", "/v1/maps/m/scan /v1/roles/active /v1/members/a/handover /v1/sync /v1/leave /debug/leave /v1/members/a/remove /v1/clusters/a/merge", true, false},
-		{"POST", "/v1/maps/m/put /v1/maps/m/delete /v1/maps/m/load /debug/maps/m/load", false, false},
-		{"POST", "/v1/keys/install /debug/keys/install /v1/keys/00/use /v1/keys/00/remove", false, false},
+			"/v1/maps/m/entries/00/8/members /v1/maps/m/search /v1/maps/m/watch /v1/maps/m/diff /v1/rehearsal /v1/survey /debug/pprof/cmdline", false},
+		{"POST", "/v1/maps/m/scan /v1/roles/active /v1/members/a/handover /v1/sync /v1/leave /debug/leave /v1/members/a/remove /v1/clusters/a/merge", false},
+		{"POST", "/v1/maps/m/put /v1/maps/m/delete /v1/maps/m/load /debug/maps/m/load", false},
+		{"POST", "/v1/keys/install /debug/keys/install /v1/keys/00/use /v1/keys/00/remove", false},
 	} {
-		for operators, admitted := range map[string]bool{"": c.byDefault, "root": c.otherwise, fmt.Sprint(strangerUID): true} {
+		for operators, admitted := range map[string]bool{"": c.public, "root": c.public, fmt.Sprint(strangerUID): true} {
 			s.SetConfig(Config{Operators: strings.Fields(operators)})
 			for path := range strings.FieldsSeq(c.paths) {
 				for uid, want := range map[int]bool{0: true, strangerUID: admitted} {
@@ -82,7 +82,7 @@ func TestOperatorMustNameThisHost(t *testing.T) {
 	}
 	s := NewServer(fake.Node{}, nil, func() {}, Config{HTTP: "lb-1.example:7947", HTTPHosts: []string{"maps.example"}}, fake.Now, slog.New(slog.DiscardHandler))
 	root := func() access.Caller { return access.Caller{Known: true} }
-	closed, open := access.NewPolicy([]string{"root"}, ""), access.NewPolicy(nil, "")
+	policy := access.NewPolicy(nil)
 	for host, want := range map[string]bool{
 		"192.0.2.1:7947": true, "[2001:db8::1]:7947": true, "[2001:db8::1]": true, clientHost: true,
 		own: true, strings.ToUpper(own) + ".:7947": true, "lb-1.example:7947": true, "maps.example:7947": true,
@@ -90,10 +90,10 @@ func TestOperatorMustNameThisHost(t *testing.T) {
 	} {
 		r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/", nil)
 		r.RemoteAddr, r.Host = "192.0.2.1:99", host
-		if err := s.admit(closed, access.Content, r, root); (err == nil) != want || !want && !strings.Contains(err.Error(), "http-host") {
+		if err := s.admit(policy, access.Content, r, root); (err == nil) != want || !want && !strings.Contains(err.Error(), "http-host") {
 			t.Errorf("host %q: %v", host, err)
 		}
-		if err := errors.Join(s.admit(closed, access.Public, r, root), s.admit(open, access.Content, r, root)); err != nil {
+		if err := s.admit(policy, access.Public, r, root); err != nil {
 			t.Errorf("host %q, where the user does not matter: %v", host, err)
 		}
 	}
@@ -157,24 +157,17 @@ func (n reloadingNode) Follow(ctx context.Context, name string, fn func(node.Cha
 }
 
 func TestReloadEndsWatch(t *testing.T) {
+	need.Root(t)
 	var s *Server
-	n := reloadingNode{fake.Node{State: fake.Well()}, func() { s.SetConfig(Config{Operators: []string{"root"}}) }}
-	s = NewServer(n, nil, func() {}, Config{}, fake.Now, slog.New(slog.DiscardHandler))
-	w := httptest.NewRecorder()
-	defer func() {
-		if text := w.Body.String(); recover() != http.ErrAbortHandler || strings.Count(text, "event: change") != 1 || !strings.Contains(text, "unix socket") {
-			t.Error(text)
-		}
-	}()
-	s.Handler.ServeHTTP(w, httptestRequest(t, http.MethodGet, "/v1/maps/flows/watch"))
-}
-
-func TestStatusWarnsOfOpenPort(t *testing.T) {
-	for i, config := range []Config{{HTTP: DefaultHTTP}, {HTTP: DefaultHTTP, Operators: []string{"root"}}, {HTTP: "unix:/s"}} {
-		s := NewServer(fake.Node{State: fake.Well()}, nil, func() {}, config, fake.Now, slog.New(slog.DiscardHandler))
-		if text := record(s.Handler, httptestRequest(t, http.MethodGet, "/v1/status")).Body.String(); strings.Contains(text, access.OpenWarning) != (i == 0) {
-			t.Errorf("%+v: %s", config, text)
-		}
+	n := reloadingNode{fake.Node{State: fake.Well()}, func() { s.SetConfig(Config{}) }}
+	s = NewServer(n, nil, func() {}, Config{Operators: []string{fmt.Sprint(strangerUID)}}, fake.Now, slog.New(slog.DiscardHandler))
+	server := httptest.NewServer(s.Handler)
+	defer server.Close()
+	conn := sendAs(t, strangerUID, server.Listener.Addr(), "GET /v1/maps/flows/watch")
+	defer conn.Close()
+	text, _ := io.ReadAll(conn) // The agent cuts the connection.
+	if strings.Count(string(text), "event: change") != 1 || !strings.Contains(string(text), "is not an operator") {
+		t.Errorf("%s", text)
 	}
 }
 

@@ -13,7 +13,6 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/mapgossip/mapgossip/internal/access"
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/inspect"
 	"github.com/mapgossip/mapgossip/internal/overview"
@@ -60,13 +59,7 @@ func (s *Server) status(w http.ResponseWriter, r *http.Request) {
 }
 
 func (s *Server) withAdvice(status node.Status) overview.Status {
-	known := s.board.List()
-	config := s.config.Load()
-	at, _ := ParseEndpoint(config.HTTP)
-	if at.Network == "tcp" && len(config.Operators) == 0 {
-		known = append(known, finding.CodeOpenAccess.With(finding.Finding{Evidence: access.OpenWarning}))
-	}
-	return overview.Judge(status, s.now(), known)
+	return overview.Judge(status, s.now(), s.board.List())
 }
 
 func (s *Server) overview(w http.ResponseWriter, r *http.Request) {

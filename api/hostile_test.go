@@ -225,7 +225,7 @@ func TestLeaveAnswersFirst(t *testing.T) {
 	r.RemoteAddr, r.Host = "127.0.0.1:99", "localhost"
 	left := false
 	w := record(nil, nil)
-	s := NewServer(fake.Node{}, nil, func() { left = w.Flushed }, Config{}, fake.Now, slog.New(slog.DiscardHandler))
+	s := calledByRoot(NewServer(fake.Node{}, nil, func() { left = w.Flushed }, Config{}, fake.Now, slog.New(slog.DiscardHandler)))
 	s.Handler.ServeHTTP(w, r)
 	if !left {
 		t.Error("not left, or left before the answer was out")

@@ -13,7 +13,7 @@ import (
 // TestStreamOfKeys: with parameters key, a stream has only the keys that one of them stands for.
 func TestStreamOfKeys(t *testing.T) {
 	n := fake.Node{State: node.Status{Maps: []node.MapStatus{{Name: "flows", Type: "hash", KeyBytes: 4}}}}
-	h := NewServer(n, nil, func() {}, Config{}, fake.Now, slog.New(slog.DiscardHandler)).Handler
+	h := calledByRoot(NewServer(n, nil, func() {}, Config{}, fake.Now, slog.New(slog.DiscardHandler))).Handler
 	key := fake.Entry().Key
 	for _, test := range []struct {
 		query string

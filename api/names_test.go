@@ -20,7 +20,7 @@ import (
 )
 
 func httptestRequest(t *testing.T, method, path string) *http.Request {
-	return httptest.NewRequestWithContext(t.Context(), method, path, nil)
+	return httptest.NewRequestWithContext(t.Context(), method, "http://localhost"+path, nil)
 }
 
 // record returns what h answers to r, or an empty recorder without h.

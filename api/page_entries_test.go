@@ -15,6 +15,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/api/fake"
 	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/internal/access"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	kernel "github.com/mapgossip/mapgossip/mapwatch/fake"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
@@ -129,24 +130,27 @@ func TestPageOfMillionEntries(t *testing.T) {
 	p.quiet(origin, "400 (Bad Request)") // of the field that the map lacks
 }
 
-// TestPageForOperators: if the agent has operators, others see the cluster, but no key and no value.
+// TestPageForOperators: a visitor who is no operator sees the cluster, but no key and no value. Each
+// view of entries says how to become an operator.
 func TestPageForOperators(t *testing.T) {
+	const remedy = "start the agent with --operator 47110"
 	a := wellFake()
-	s := NewServer(fake.Node{State: a.status}, nil, func() {}, Config{}, fake.Now, slog.New(slog.DiscardHandler))
-	a.maps = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		r.RemoteAddr = "192.0.2.9:4711" // The user of the test is always an operator, so the request must seem to come from another host.
-		s.Handler.ServeHTTP(w, r)
-	})
+	s := NewServer(fake.Node{State: a.status}, nil, func() {}, Config{Operators: []string{"47110"}}, fake.Now, slog.New(slog.DiscardHandler))
+	s.callerOf = func(*http.Request) access.Caller { return access.Caller{UID: strangerUID, Known: true} }
+	a.maps = s.Handler
 	origin, _ := serveFake(t, a, "127.0.0.1:0")
 	p := openTab(t, chromium(t), screens()[0], origin+"/#map=flows")
 	p.says("#entries", fake.Entry().ValueText)
-	s.SetConfig(Config{Operators: []string{"root"}})
+	s.SetConfig(Config{})
 	p.do(chromedp.Click(chromedp.CSS("#search")))
 	p.says("#found", "Only operators may see keys and values: ")
+	p.says("#found", remedy)
 	p.rows("#entries tbody tr", 0)
 	p.says("#maps", "2 of 2")
+	p.do(chromedp.Click(chromedp.CSS("#follow")))
+	p.says("#live-note", remedy)
 	p.shoot("refused")
 	eval[string](p, `location.hash = '#map=flows&key=01bb0600'`)
-	p.says("#story-verdict", "Only operators may see keys and values: ")
+	p.says("#story-verdict", remedy)
 	p.quiet(origin, "403 (Forbidden)")
 }

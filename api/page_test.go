@@ -142,7 +142,7 @@ func TestPageWell(t *testing.T) {
 // TestPageShowsFirstReadAsNotice: what a first read did is no fault, so no verdict box has it.
 func TestPageShowsFirstReadAsNotice(t *testing.T) {
 	a := sickFake()
-	a.status.Maps[0].FirstRead = &node.FirstRead{At: fake.Now(), Replaced: 3, Example: "192.0.2.1"}
+	a.status.Maps[0].FirstRead = &node.FirstRead{At: fake.Now(), Replaced: 3}
 	origin, _ := serveFake(t, a, "127.0.0.1:0")
 	p := openTab(t, chromium(t), screens()[0], origin+"/?every=0.2")
 	p.says("#notices li", "replaced 3 of this host's values")

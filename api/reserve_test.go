@@ -102,7 +102,7 @@ type crowd struct {
 func crowded(t *testing.T, test func(*testing.T, *crowd)) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &crowd{t: t, node: newBusyNode(), http: newWire(), metrics: newWire()}
-		c.server = NewServer(c.node, nil, func() {}, Config{}, fake.Now, slog.New(slog.DiscardHandler))
+		c.server = calledByRoot(NewServer(c.node, nil, func() {}, Config{}, fake.Now, slog.New(slog.DiscardHandler)))
 		var serving sync.WaitGroup
 		serving.Go(func() { c.server.Run(socket{c.http}) })
 		serving.Go(func() { c.server.RunProbes(c.metrics) })

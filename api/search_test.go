@@ -54,11 +54,11 @@ func TestSearch(t *testing.T) {
 	})
 }
 
-// TestSearchRefuses: a search is for operators if there are any, and needs a Node that can search.
+// TestSearchRefuses: a search is for operators, and needs a Node that can search.
 func TestSearchRefuses(t *testing.T) {
 	const path = "/v1/maps/flows/search"
 	n := fake.Node{State: fake.Well()}
-	s := NewServer(n, nil, func() {}, Config{Operators: []string{"root"}}, fake.Now, slog.New(slog.DiscardHandler))
+	s := NewServer(n, nil, func() {}, Config{}, fake.Now, slog.New(slog.DiscardHandler))
 	if w := record(s.Handler, httptestRequest(t, http.MethodGet, path)); w.Code != http.StatusForbidden {
 		t.Errorf("another host gets %d %s", w.Code, w.Body)
 	}

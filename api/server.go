@@ -92,6 +92,12 @@ const index = `mapgossip agent
 /v1/members                              the members of the cluster
 /v1/maps                                 the replicated maps
 /v1/maps/NAME                            one of them, and the types of its keys and values
+/v1/convergence                          what each member says of its maps and of the others; ?member=NODE: ask only these;
+                                         &rows=N: each lists only these and N others
+/v1/keys                                 fingerprints of the keys that members encrypt with
+/v1/config                               what is in force
+
+Only for operators, who are root, the agent's user and those that --operator names:
 /v1/maps/NAME/entries                    its entries, one JSON object a line; ?tombstones=1: deletes too; ?key=KEY: only these
 /v1/maps/NAME/entries/KEY                one entry; KEY is hex, an address, or field=value,... where the map has BTF
 /v1/maps/NAME/entries/KEY/members        what each member has of it
@@ -105,12 +111,8 @@ const index = `mapgossip agent
                                          entries and diff take array=1: one JSON array in place of the lines
 /v1/rehearsal?member=NODE                what this host would do if that member died now; without it: for each
 /v1/survey?member=NODE&pin=PIN           the digest of a kernel map of that member, for a rehearsal; or &name=NAME
-/v1/convergence                          what each member says of its maps and of the others; ?member=NODE: ask only these;
-                                         &rows=N: each lists only these and N others
-/v1/keys                                 fingerprints of the keys that members encrypt with
-/v1/config                               what is in force
 
-From this host only:
+Only for operators, over loopback or the unix socket:
 /debug/pprof/                            profiles
 POST /v1/maps/NAME/scan                  compare the kernel map with the store now
 POST /v1/roles/active?map=NAME           take over; without a map, with all that have apply=takeover
@@ -123,8 +125,6 @@ POST /v1/clusters/HOST:PORT/merge        make this cluster and the one of that m
 POST /v1/keys/install                    give all members the key of the body, in base64
 POST /v1/keys/FINGERPRINT/use            all members encrypt with it
 POST /v1/keys/FINGERPRINT/remove         all members forget it
-
-From this host, and only for root, the agent's user and operators:
 POST /v1/maps/NAME/put?key=K&value=V     write one entry, on all hosts; &counters=1: also set its count fields
 POST /v1/maps/NAME/delete?key=K          delete one key, on all hosts
 POST /v1/maps/NAME/load?value=V          write the list or JSON in the body; &replace=1, &force=1, &dry_run=1: as 'mapgossip load';
@@ -154,14 +154,19 @@ type Server struct {
 
 	// nodeConfig completes config for Serve, whose caller reloads the Node without SetConfig. It may be nil.
 	nodeConfig func() node.Config
+	// callerOf identifies the sender of a request. Tests without sockets replace it.
+	callerOf func(*http.Request) access.Caller
 }
 
 // NewServer returns a Server of n. From the moment leaving is closed, it says that the
 // agent is not ready. leave makes the agent leave the cluster and end; it may
 // be called more than once.
+//
+// Over TCP, only root, this process's user and config.Operators may read the content of maps or give
+// commands. Whoever may open a unix socket that the Server listens on is an operator.
 func NewServer(n Node, leaving <-chan struct{}, leave func(), config Config, now func() time.Time, log *slog.Logger) *Server {
 	ending, end := context.WithCancel(context.Background())
-	s := &Server{node: n, leaving: leaving, leave: leave, log: log, load: newLoad(), now: now, ending: ending}
+	s := &Server{node: n, leaving: leaving, leave: leave, log: log, load: newLoad(), now: now, ending: ending, callerOf: callerOf}
 	s.board = cmp.Or(finding.BoardOf(n), finding.NewBoard(log))
 	s.SetConfig(config)
 	s.Server, s.probes = newHTTPServer(s.handler(), log), newHTTPServer(s.probesHandler(), log)
@@ -182,11 +187,11 @@ func newHTTPServer(handler http.Handler, log *slog.Logger) *http.Server {
 	}
 }
 
-// SetConfig changes what /v1/config answers. Its Operators and Keyring.File decide who may command the agent,
-// and its HTTPHosts under which further names the agent may be read.
+// SetConfig changes what /v1/config answers. Its Operators decide who else may read maps and give
+// commands, and its HTTPHosts under which further names the agent may be read.
 func (s *Server) SetConfig(config Config) {
 	s.config.Store(&config) // A stream that sees the new policy must see the new host names.
-	s.policy.Store(access.NewPolicy(config.Operators, config.Keyring.File))
+	s.policy.Store(access.NewPolicy(config.Operators))
 }
 
 // Run serves l until Stop. Replication goes on when serving fails.
@@ -242,11 +247,11 @@ func (s *Server) handler() http.Handler {
 	poll := func(pattern string, level access.Level, h http.HandlerFunc) {
 		get(pattern, level, s.load.asking(progressing(answerTimeout, h)))
 	}
-	change := func(pattern string, level access.Level, h http.HandlerFunc) {
-		handle(http.MethodPost, pattern, level, only(ordinary(level, h), http.MethodPost))
+	change := func(pattern string, h http.HandlerFunc) {
+		handle(http.MethodPost, pattern, access.Command, only(ordinary(access.Command, h), http.MethodPost))
 	}
-	changeReserved := func(pattern string, level access.Level, h http.HandlerFunc) {
-		handle(http.MethodPost, pattern, level, only(reserved(pattern, s.allow(level, h)), http.MethodPost))
+	changeReserved := func(pattern string, h http.HandlerFunc) {
+		handle(http.MethodPost, pattern, access.Command, only(reserved(pattern, s.allow(access.Command, h)), http.MethodPost))
 	}
 
 	handle(http.MethodGet, "/{$}", access.Public, ordinary(access.Public, pageHandler().ServeHTTP))
@@ -280,19 +285,19 @@ func (s *Server) handler() http.Handler {
 	poll("/v1/keys", access.Public, s.keys)
 	read("/v1/config", access.Public, s.load.asking(s.configuration))
 
-	change("/v1/maps/{name}/scan", access.Command, s.load.asking(long(s.scan)))
-	change("/v1/maps/{name}/put", access.Restricted, s.editing(s.putEntry))
-	change("/v1/maps/{name}/delete", access.Restricted, s.editing(s.deleteEntry))
-	change("/v1/maps/{name}/load", access.Restricted, s.load.asking(s.editing(s.loadEntries)))
-	changeReserved("/v1/roles/{role}", access.Command, long(s.setRole))
-	change("/v1/members/{node}/handover", access.Command, long(s.handover))
-	change("/v1/sync", access.Command, s.load.asking(long(s.sync)))
-	change("/v1/leave", access.Command, long(s.leaveNow))
-	change("/v1/members/{node}/remove", access.Command, progressing(answerTimeout, s.remove))
-	change("/v1/clusters/{seed}/merge", access.Command, timed(s.merge))
-	change("/v1/keys/install", access.Keys, progressing(answerTimeout, s.installKey))
-	change("/v1/keys/{fingerprint}/use", access.Keys, progressing(answerTimeout, s.useKey))
-	change("/v1/keys/{fingerprint}/remove", access.Keys, progressing(answerTimeout, s.removeKey))
+	change("/v1/maps/{name}/scan", s.load.asking(long(s.scan)))
+	change("/v1/maps/{name}/put", s.editing(s.putEntry))
+	change("/v1/maps/{name}/delete", s.editing(s.deleteEntry))
+	change("/v1/maps/{name}/load", s.load.asking(s.editing(s.loadEntries)))
+	changeReserved("/v1/roles/{role}", long(s.setRole))
+	change("/v1/members/{node}/handover", long(s.handover))
+	change("/v1/sync", s.load.asking(long(s.sync)))
+	change("/v1/leave", long(s.leaveNow))
+	change("/v1/members/{node}/remove", progressing(answerTimeout, s.remove))
+	change("/v1/clusters/{seed}/merge", timed(s.merge))
+	change("/v1/keys/install", progressing(answerTimeout, s.installKey))
+	change("/v1/keys/{fingerprint}/use", progressing(answerTimeout, s.useKey))
+	change("/v1/keys/{fingerprint}/remove", progressing(answerTimeout, s.removeKey))
 
 	mux.HandleFunc("/", answerNoPath)
 	return router{s.guarded(mux), routes}
@@ -302,16 +307,18 @@ func (s *Server) handler() http.Handler {
 // and changes nothing, so the name of the host that a request is for does not matter.
 func (s *Server) probesHandler() http.Handler {
 	mux := http.NewServeMux()
+	var routes []access.Route
 	for path, h := range map[string]http.HandlerFunc{
 		"/metrics": s.metrics().ServeHTTP, "/healthz": timed(s.healthz), "/readyz": timed(s.readyz),
 		"/fitz": timed(s.fitz),
 	} {
+		routes = append(routes, access.Route{Method: http.MethodGet, Pattern: path, Level: access.Public})
 		mux.Handle(path, only(reserved(path, h), http.MethodGet, http.MethodHead))
 	}
 	mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) {
 		answer(w, http.StatusNotFound, Error{"this address has /metrics, /healthz, /readyz and /fitz; everything else is at --http"})
 	})
-	return mux
+	return router{mux, routes}
 }
 
 func answerIndex(w http.ResponseWriter, _ *http.Request) {

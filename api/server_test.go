@@ -14,19 +14,26 @@ import (
 	"testing"
 
 	"github.com/mapgossip/mapgossip/api/fake"
+	"github.com/mapgossip/mapgossip/internal/access"
 	"github.com/mapgossip/mapgossip/node"
 )
 
-// newMux returns the HTTP handler of an agent around n.
-func newMux(n Node, leaving <-chan struct{}) http.Handler {
-	return NewServer(n, leaving, func() {}, Config{}, fake.Now, slog.New(slog.DiscardHandler)).Handler
+// calledByRoot makes s take each caller for root, because a request without a socket has no user.
+func calledByRoot(s *Server) *Server {
+	s.callerOf = func(*http.Request) access.Caller { return access.Caller{Known: true} }
+	return s
 }
 
-// get sends a request as another host does.
+// newMux returns the HTTP handler of an agent around n, whose callers are all root.
+func newMux(n Node, leaving <-chan struct{}) http.Handler {
+	return calledByRoot(NewServer(n, leaving, func() {}, Config{}, fake.Now, slog.New(slog.DiscardHandler))).Handler
+}
+
+// get sends a request as root does over an address other than loopback.
 func get(t *testing.T, n Node, method, path string) *httptest.ResponseRecorder {
 	t.Helper()
 	w := httptest.NewRecorder()
-	newMux(n, nil).ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), method, path, nil))
+	newMux(n, nil).ServeHTTP(w, httptestRequest(t, method, path))
 	return w
 }
 

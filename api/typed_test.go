@@ -309,7 +309,7 @@ func TestListingQueriesTypesOnce(t *testing.T) {
 }
 
 func TestListedHostMayOnlyRead(t *testing.T) {
-	s := NewServer(fake.Node{State: fake.Well()}, nil, func() {}, Config{HTTPHosts: []string{"maps.example"}}, fake.Now, slog.New(slog.DiscardHandler))
+	s := calledByRoot(NewServer(fake.Node{State: fake.Well()}, nil, func() {}, Config{HTTPHosts: []string{"maps.example"}}, fake.Now, slog.New(slog.DiscardHandler)))
 	for _, c := range []struct {
 		method, path, host string
 		status             int

@@ -80,7 +80,7 @@ func (w *wire) request(t *testing.T, method, path string) (net.Conn, *http.Respo
 // serveOn serves n until end is called.
 func serveOn(l net.Listener, n Node) (s *Server, end func()) {
 	log := slog.New(slog.DiscardHandler)
-	s = NewServer(n, nil, func() {}, Config{}, fake.Now, log)
+	s = calledByRoot(NewServer(n, nil, func() {}, Config{}, fake.Now, log))
 	var serving sync.WaitGroup
 	serving.Go(func() { s.Run(l) })
 	return s, func() {

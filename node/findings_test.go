@@ -1,8 +1,11 @@
 package node_test
 
 import (
+	"context"
 	"encoding/json"
 	"log/slog"
+	"net"
+	"net/http"
 	"net/http/httptest"
 	"slices"
 	"strings"
@@ -21,7 +24,8 @@ import (
 func get(n *nodetest.Member, path string) *httptest.ResponseRecorder {
 	answer := httptest.NewRecorder()
 	server := api.NewServer(n.Node, nil, func() {}, api.Config{}, time.Now, slog.New(slog.DiscardHandler))
-	server.Handler.ServeHTTP(answer, httptest.NewRequest("GET", "http://127.0.0.1"+path, nil))
+	overSocket := context.WithValue(context.Background(), http.LocalAddrContextKey, &net.UnixAddr{Net: "unix"})
+	server.Handler.ServeHTTP(answer, httptest.NewRequestWithContext(overSocket, "GET", "http://127.0.0.1"+path, nil))
 	return answer
 }
 

@@ -1,6 +1,6 @@
 // The changes of a map, as the agent reports them.
 
-import {mapPath} from './agent.js';
+import {ask, mapPath, refusal} from './agent.js';
 import {keyOf, link} from './route.js';
 import {byID, clock, fill, keyText, rounded, valueText, write} from './text.js';
 
@@ -38,11 +38,20 @@ export class Live {
     this.#source.addEventListener('open', () => this.#note('following'));
     this.#source.addEventListener('change', event => this.#take(JSON.parse(event.data)));
     this.#source.addEventListener('error', () => {
-      if (this.#source?.readyState === EventSource.CLOSED) this.#stop('the agent refused: you are not an operator, it has no such map, or too many follow already');
+      if (this.#source?.readyState === EventSource.CLOSED) this.#refused();
       else this.#note('the agent went away; trying again');
     });
     this.#press('Stop', true);
     this.#note('connecting');
+  }
+
+  // An EventSource hides the answer that refused it, so refused asks once more to learn the cause and the remedy.
+  async #refused() {
+    const source = this.#source;
+    const why = await ask(source.url).then(answer => answer.body.cancel(), refusal);
+    if (source !== this.#source) return;
+    this.#stop('');
+    write(byID('live-note'), why ?? 'the agent refused; try again');
   }
 
   #stop(why) {

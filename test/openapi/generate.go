@@ -96,11 +96,7 @@ func admitted(level access.Level) string {
 	case access.Public:
 		return "Every caller may ask."
 	case access.Content:
-		return "If the agent has the setting operator, only " + operators + " may ask."
-	case access.Command:
-		return "Only over loopback or the unix socket. If the agent has the setting operator, only for " + operators + "."
-	case access.Keys:
-		return "Only over loopback or the unix socket, for " + operators + ". Without the setting operator, also for readers of the keyring file."
+		return "Only for " + operators + "."
 	}
 	return "Only over loopback or the unix socket, for " + operators + "."
 }
