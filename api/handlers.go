@@ -59,6 +59,7 @@ func (s *Server) status(w http.ResponseWriter, r *http.Request) {
 }
 
 func (s *Server) withAdvice(status node.Status) overview.Status {
+	status.Maps = withoutExamples(status.Maps)
 	return overview.Judge(status, s.now(), s.board.List())
 }
 
@@ -77,7 +78,7 @@ func (s *Server) members(w http.ResponseWriter, _ *http.Request) {
 
 func (s *Server) maps(w http.ResponseWriter, r *http.Request) {
 	maps, err := s.node.Maps(r.Context())
-	answerOr(w, Maps{append([]node.MapStatus{}, maps...)}, err)
+	answerOr(w, Maps{append([]node.MapStatus{}, withoutExamples(maps)...)}, err)
 }
 
 func (s *Server) oneMap(w http.ResponseWriter, r *http.Request) {
@@ -92,7 +93,7 @@ func (s *Server) oneMap(w http.ResponseWriter, r *http.Request) {
 		answerOr(w, nil, err)
 		return
 	}
-	for _, m := range maps {
+	for _, m := range withoutExamples(maps) {
 		if m.Name == name {
 			answer(w, http.StatusOK, Map{m, orNull(key), orNull(value)})
 			return

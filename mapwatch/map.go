@@ -3,7 +3,6 @@
 package mapwatch
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"sync"
@@ -81,7 +80,7 @@ func (m *hostMap) Lookup(key []byte) ([]byte, error) {
 	case err == nil && !absent(m.shape, value):
 		return value, nil
 	case err == nil, errors.Is(err, unix.ENOENT):
-		return nil, &missingKey{bytes.Clone(cut(key)), m.shape.Target}
+		return nil, &missingKey{m.shape.Target}
 	default:
 		return nil, m.explain("look up key in", err)
 	}
@@ -91,13 +90,10 @@ func (m *hostMap) Lookup(key []byte) ([]byte, error) {
 func (m *hostMap) ProgramsOnlyRead() bool { return m.m.Flags()&unix.BPF_F_RDONLY_PROG != 0 }
 
 // missingKey is the ErrNotFound of Lookup. Its text is made on demand, because that takes longer than the lookup.
-type missingKey struct {
-	key    []byte
-	target string
-}
+type missingKey struct{ target string }
 
 func (e *missingKey) Error() string {
-	return fmt.Sprintf("look up key %x in map %s: %v", e.key, e.target, ErrNotFound)
+	return fmt.Sprintf("look up key in map %s: %v", e.target, ErrNotFound)
 }
 
 func (*missingKey) Unwrap() error { return ErrNotFound }
@@ -129,10 +125,4 @@ func (m *hostMap) Close() error {
 		return fmt.Errorf("close map %s: %w", m.shape.Target, err)
 	}
 	return nil
-}
-
-// cut shortens a key for an error message.
-func cut(key []byte) []byte {
-	const most = 32
-	return key[:min(len(key), most)]
 }

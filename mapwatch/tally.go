@@ -220,7 +220,7 @@ func (c *hostTally) runNoted(ops []TallyOp) (unnoted []int, err error) {
 		ops[i].Err = nil
 		switch binary.NativeEndian.Uint64(c.op) {
 		case tallyAbsent:
-			ops[i].Err = fmt.Errorf("count at key %x in map %s: %w", cut(ops[i].Key), c.m.shape.Target, ErrNotFound)
+			ops[i].Err = fmt.Errorf("count in map %s: %w", c.m.shape.Target, ErrNotFound)
 		case tallyNoNote:
 			unnoted = append(unnoted, i)
 		case tallyDone:

@@ -114,7 +114,7 @@ func (w *hostWindow) addOrRead(ops []WindowOp) error {
 			}
 		}
 		if missing != nil || op.CPU >= max(w.m.shape.CPUs, 1) {
-			op.Err = w.errAbsent(op.Key)
+			op.Err = w.errAbsent()
 			continue
 		}
 		slot := w.m.shape.Slot(value, op.CPU)
@@ -137,8 +137,8 @@ func (c Counter) load(value []byte) uint64 {
 	return layout.Layout{Kind: layout.Int, Bytes: c.Bytes}.Load(value[c.At:])
 }
 
-func (w *hostWindow) errAbsent(key []byte) error {
-	return fmt.Errorf("count at key %x in map %s: %w", cut(key), w.m.shape.Target, ErrNotFound)
+func (w *hostWindow) errAbsent() error {
+	return fmt.Errorf("count in map %s: %w", w.m.shape.Target, ErrNotFound)
 }
 
 // add is Add for at most operationsAtOnce operations.
@@ -165,7 +165,7 @@ func (w *hostWindow) add(ops []WindowOp) error {
 		}
 		switch binary.NativeEndian.Uint32(w.op) {
 		case windowAbsent:
-			op.Err = w.errAbsent(op.Key)
+			op.Err = w.errAbsent()
 		case windowDone:
 			op.Err = nil
 			op.Since = binary.NativeEndian.Uint64(w.op[8:])

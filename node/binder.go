@@ -63,7 +63,7 @@ type binder struct {
 	converter  *converter
 	promiseNow func(*binding) // See progress.promiseNow.
 
-	fault func(*binding) string // fault returns why the agent cannot serve a map as configured, or "".
+	fault func(*binding) error // fault returns why the agent cannot serve a map as configured, or nil.
 }
 
 // openMaps opens every configured map, those of patterns last. A map that is not there yet is
@@ -503,7 +503,7 @@ func (bd *binder) parts() (parts []gossip.Part) {
 			Mute:     c.Direction == DirectionReceive,
 			Incoming: c.Apply == ApplyTakeover && bd.maps.roles.From != "",
 			Stale:    b != nil && b.staleBy != 0,
-			Faulty:   b != nil && bd.fault(b) != "",
+			Faulty:   b != nil && bd.fault(b) != nil,
 		}
 		if i := slices.IndexFunc(bd.maps.configured, standsFor(c.Target)); i >= 0 && b != nil && b.Kernel != nil {
 			part.Target = targetSum(bd.maps.configured[i].Target)

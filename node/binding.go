@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"hash/fnv"
 	"log/slog"
+	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
@@ -12,6 +13,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/phrase"
+	"github.com/mapgossip/mapgossip/internal/private"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/internal/detect"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
@@ -53,6 +55,8 @@ type binding struct {
 	refusal     error    // why the cluster refused the map when it was announced; nil: it did not
 	gone        error    // why the target does not lead to the kernel map; nil: it does
 	loggedError string   // the latest error in the log, without digits
+	loggedRow   string   // the latest missing row in the log
+	nextRowLog  int64    // the boot time before which no further row is logged
 	retryAt     int64    // retryAt is the boot time before which the target is not opened again.
 	forgotAt    int64    // forgotAt is the boot time at which the history of quiet keys was last released (reconcile.Map.Forget).
 	entries     string   // name of the entries in the state directory
@@ -115,7 +119,8 @@ func (b *binding) needsIteration() bool {
 
 // logProblem logs when the error of a map's status changes, and when it is gone. Package
 // gossip logs why the cluster refuses a map.
-func (b *binding) logProblem(log *slog.Logger, problem string) {
+func (b *binding) logProblem(log *slog.Logger, err error) {
+	problem := private.Reveal(err)
 	kind := phrase.WithoutDigits(problem) // a new count is no new error
 	switch {
 	case kind == b.loggedError:
@@ -126,6 +131,23 @@ func (b *binding) logProblem(log *slog.Logger, problem string) {
 		log.Warn("map needs attention", "map", b.Name, "error", problem)
 	}
 	b.loggedError = kind
+}
+
+// rowLogPause limits how often logMissingRow logs, because traffic can change its example each second.
+const rowLogPause = time.Minute
+
+// logMissingRow logs the table row that MapStatus.MissingRow must not name. now is a boot time.
+func (b *binding) logMissingRow(log *slog.Logger, now int64) {
+	entries, err := b.survey.Obstacles(b.State).Unresolved()
+	row := private.Reveal(err)
+	if row == b.loggedRow || now < b.nextRowLog {
+		return
+	}
+	b.loggedRow = row
+	if entries > 0 {
+		log.Warn("entries wait for a row", "map", b.Name, "entries", entries, "row", row)
+		b.nextRowLog = now + int64(rowLogPause)
+	}
 }
 
 // setGone notes why the target no longer leads to the kernel map, or that it does (nil). It

@@ -10,6 +10,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/convert"
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/inspect"
+	"github.com/mapgossip/mapgossip/internal/private"
 	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/node/reconcile"
@@ -149,7 +150,8 @@ func planFor(b *binding, f *formerMap) (*convert.Plan, error) {
 		}
 		value, err = plan.Value(value[:0], e.Value)
 		if err != nil {
-			return nil, fmt.Errorf("at key %s, %w", inspect.KeyText(b.Kernel, b.DeclaredKey(), e.Key), err)
+			whole := fmt.Errorf("at key %s, %w", inspect.KeyText(b.Kernel, b.DeclaredKey(), e.Key), err)
+			return nil, private.Hide(whole, "at a key that the agent's log names, "+err.Error())
 		}
 	}
 	return plan, nil
@@ -157,7 +159,7 @@ func planFor(b *binding, f *formerMap) (*convert.Plan, error) {
 
 // refuse leaves b empty, as it would be without the option, and unfit if entries are missing therefore.
 func (cv *converter) refuse(b *binding, f *formerMap, why error) {
-	cv.log.Warn("map has another layout, and its entries cannot be converted: it starts without them", "map", b.Name, "why", why, "remedy", b.refusalRemedy())
+	cv.log.Warn("map has another layout, and its entries cannot be converted: it starts without them", "map", b.Name, "why", private.Reveal(why), "remedy", b.refusalRemedy())
 	entries, _ := f.store.Len()
 	if f.Counts != nil {
 		shares, _ := f.Counts.store.Len()
@@ -165,7 +167,8 @@ func (cv *converter) refuse(b *binding, f *formerMap, why error) {
 	}
 	if entries > 0 {
 		b.sides.Incomplete = true
-		b.sides.Refusal = why.Error()
+		b.sides.Refusal = private.Reveal(why)
+		b.sides.PublicRefusal = why.Error()
 	}
 }
 

@@ -1,12 +1,15 @@
 package node
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/internal/convert"
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/private"
 	"github.com/mapgossip/mapgossip/internal/schema"
 )
 
@@ -25,8 +28,16 @@ type sides struct {
 
 // completeness says whether a store may lack the entries of another layout.
 type completeness struct {
-	Incomplete bool   `json:"incomplete,omitempty"`
-	Refusal    string `json:"refusal,omitempty"` // Refusal says why this host's entries were not converted.
+	Incomplete bool `json:"incomplete,omitempty"`
+	// Refusal says why this host's entries were not converted. It can have a key and a value.
+	Refusal string `json:"refusal,omitempty"`
+	// PublicRefusal says the same without them. Release 0.8.0 has not saved it.
+	PublicRefusal string `json:"public_refusal,omitempty"`
+}
+
+// cause returns the clause that says why the entries were not converted.
+func (c completeness) cause() error {
+	return private.Hide(errors.New(c.Refusal), cmp.Or(c.PublicRefusal, "of what the agent's log names"))
 }
 
 // savedConversion is what a later conversion must know about a map, besides its stores.
@@ -115,12 +126,12 @@ func (pr *progress) incompleteWait(b *binding) string {
 	return fmt.Sprintf("only members with another layout have its entries: give one of them this layout, or run '%s' here with a dump of theirs", b.loadCommand())
 }
 
-// unconverted returns the error of a map whose entries are missing after a refusal, or "".
-func (b *binding) unconverted() string {
+// unconverted returns the error of a map whose entries are missing after a refusal, or nil.
+func (b *binding) unconverted() error {
 	if b.sides.Refusal == "" || b.State.IsComplete() {
-		return ""
+		return nil
 	}
-	return fmt.Sprintf("the entries of the former layout were not converted, because %s: %s", b.sides.Refusal, b.refusalRemedy())
+	return fmt.Errorf("the entries of the former layout were not converted, because %w: %s", b.sides.cause(), b.refusalRemedy())
 }
 
 // refusalRemedy says how the entries get into b after a refusal. Any refusal can hide a rename.

@@ -437,7 +437,7 @@ func TestConvertRefusal(t *testing.T) {
 		a.setTenant(2, 1<<32)
 		nodetest.Pass(noticed)
 		narrow := layout.Layout{Kind: layout.Struct, Bytes: 4, Fields: []layout.Field{{Name: "tenant", Layout: layout.Layout{Kind: layout.Int, Bytes: 4}}}}
-		const why = "at key 2, value.tenant is 4294967296, which does not fit"
+		const why = "value.tenant is a number which does not fit"
 		a.pinType(narrow)
 		nodetest.Pass(noticed)
 		if a.Map.Len() != 0 {

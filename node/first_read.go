@@ -52,7 +52,7 @@ func (f *firstReads) reportGuesses(m *feature.Map, g reconcile.Guesses) {
 	whole := *earlier.FirstRead
 	whole.Guessed = r.Guessed
 	whole.GuessedExample = r.GuessedExample
-	f.host.Board.Extend(finding.FirstRead(m.Name, r), finding.FirstRead(m.Name, whole), "guessed", g.Elements)
+	f.host.Board.Extend(finding.FirstRead(m.Name, r), finding.FirstRead(m.Name, whole), "guessed", g.Elements, "guessed_key", r.GuessedExample)
 }
 
 // keepsKeys reports whether the options keep the keys that programs add on this host.
@@ -62,7 +62,7 @@ func keepsKeys(c MapConfig) bool { return c.Direction == DirectionReceive || c.E
 func (f *firstReads) reportReleased(m *feature.Map) {
 	keys, example := m.State.FirstRead.TakeReleased()
 	if keys > 0 {
-		f.host.Board.Report(finding.KeysReleased(m.Name, keys, inspect.KeyText(m.Kernel, m.DeclaredKey(), example)), "added", keys)
+		f.host.Board.Report(finding.KeysReleased(m.Name, keys, ""), "added", keys, "added_key", inspect.KeyText(m.Kernel, m.DeclaredKey(), example))
 	}
 }
 
@@ -82,5 +82,6 @@ func (f *firstReads) report(m *feature.Map) {
 	}
 	r := status.FirstRead{At: time.Unix(0, m.State.FirstRead.Began()).UTC(), Replaced: o.Replaced, Deleted: o.Deleted, Added: o.Added,
 		Example: text(o.Lost, o.Replaced+o.Deleted), AddedExample: text(o.New, o.Added)}
-	f.host.Board.Report(finding.FirstRead(m.Name, r), "replaced", o.Replaced, "deleted", o.Deleted, "added", o.Added)
+	f.host.Board.Report(finding.FirstRead(m.Name, r), "replaced", o.Replaced, "deleted", o.Deleted, "added", o.Added,
+		"lost_key", r.Example, "added_key", r.AddedExample)
 }

@@ -30,9 +30,20 @@ type health struct {
 	expireProblem func(*feature.Map) string // expireProblem reports a problem that leaves no entry missing.
 }
 
-// problem returns what is wrong with a map, or "". It is called each second, so it reads
+// problem returns what is wrong with a map, or nil. It is called each second, so it reads
 // no counts from the kernel.
-func (h *health) problem(b *binding) string {
+func (h *health) problem(b *binding) error {
+	if err := h.entryProblem(b); err != nil {
+		return err
+	}
+	if text := h.expireProblem(&b.Map); text != "" {
+		return errors.New(text)
+	}
+	return nil
+}
+
+// entryProblem is problem without what leaves no entry missing.
+func (h *health) entryProblem(b *binding) error {
 	pending, reason := b.State.Backlog.Pending()
 	blocked := b.survey.Obstacles(b.State).Blocked
 	shape := b.HostShape()
@@ -40,20 +51,20 @@ func (h *health) problem(b *binding) string {
 	entries += b.Translation().Subset().Private()
 	boundOnStandby := b.State.Standby.On() && b.Kernel != nil
 	switch fault := h.fault(b); {
-	case fault != "":
+	case fault != nil:
 		return fault
 	case len(b.futures) > 0:
-		return b.futures.Describe(h.clock.wall(h.clock.now()), h.clock.maxSkew)
+		return errors.New(b.futures.Describe(h.clock.wall(h.clock.now()), h.clock.maxSkew))
 	case boundOnStandby && b.frozen: // on standby, no refused write shows it
-		return "on standby, and a takeover could write nothing: the map is frozen, or the agent may only read it; 'mapgossip agent --check' has the remedy"
+		return errors.New("on standby, and a takeover could write nothing: the map is frozen, or the agent may only read it; 'mapgossip agent --check' has the remedy")
 	case boundOnStandby && !shape.Evicts() && entries > shape.MaxEntries:
-		return fmt.Sprintf("on standby, and too small for a takeover: there are %d entries and room for %d; make the map larger", entries, shape.MaxEntries)
+		return fmt.Errorf("on standby, and too small for a takeover: there are %d entries and room for %d; make the map larger", entries, shape.MaxEntries)
 	case blocked.Entries > 0:
-		return fmt.Sprintf("on standby, and a takeover could not write %s: %v", phrase.Agree(blocked.Entries, "entry", "entries"), blocked.Why)
+		return fmt.Errorf("on standby, and a takeover could not write %s: %w", phrase.Agree(blocked.Entries, "entry", "entries"), blocked.Why)
 	case reason != nil:
-		return fmt.Sprintf("%s not in the kernel map: %v", phrase.Agree(pending, "entry is", "entries are"), reason)
+		return fmt.Errorf("%s not in the kernel map: %w", phrase.Agree(pending, "entry is", "entries are"), reason)
 	}
-	return h.expireProblem(&b.Map)
+	return nil
 }
 
 // survey continues the walk over a map's entries that counts those which cannot be written to the
@@ -64,31 +75,24 @@ func (h *health) survey(_ context.Context, m *feature.Map, now int64) {
 	}
 }
 
-// fault returns why the agent cannot serve a map as it is configured, or "".
-func (h *health) fault(b *binding) string {
-	switch {
-	case b.gone != nil:
-		return b.gone.Error()
-	case b.refusal != nil:
-		return b.refusal.Error()
-	case b.unconverted() != "":
-		return b.unconverted()
-	case h.capture.fault() != nil && b.Kernel != nil:
-		return h.capture.fault().Error()
+// fault returns why the agent cannot serve a map as it is configured, or nil.
+func (h *health) fault(b *binding) error {
+	if err := cmp.Or(b.gone, b.refusal, b.unconverted()); err != nil {
+		return err
 	}
-	if err := cmp.Or(b.Translation().TableError(), h.on.FirstFault(&b.Map)); err != nil {
-		return err.Error()
+	if err := h.capture.fault(); err != nil && b.Kernel != nil {
+		return err
 	}
-	return ""
+	return cmp.Or(b.Translation().TableError(), h.on.FirstFault(&b.Map))
 }
 
 // readiness returns which verdicts, such as ready or in sync, fail because a map has a problem, or
 // has not had its first scan. The result 0 fails none.
 func (h *health) readiness(b *binding) finding.Severity {
-	switch problem := h.problem(b); {
+	switch {
 	case b.Stage == feature.Waiting && errors.Is(b.gone, mapwatch.ErrNotFound): // there is nothing to fill
 		return 0
-	case problem != "" && problem == h.expireProblem(&b.Map): // the map lacks no entry
+	case h.entryProblem(b) == nil && h.expireProblem(&b.Map) != "": // the map lacks no entry
 		return 0
 	case h.onlyFull(b) && !h.cluster.Replaceable(b.Name): // a full host serves more connections than no host
 		return finding.Unfit | finding.OutOfSync
@@ -110,7 +114,7 @@ func (h *health) onlyFull(b *binding) bool {
 // does not have, and a local element with the same key that MapOptions.Only excludes from replication.
 func (h *health) onlyEntriesWait(b *binding) bool {
 	_, refusal := b.State.Backlog.Pending()
-	served := b.Stage == feature.Live && h.fault(b) == ""
+	served := b.Stage == feature.Live && h.fault(b) == nil
 	return served && (refusal == nil || outlastsRestart(refusal))
 }
 

@@ -63,7 +63,7 @@ type replicator struct {
 		followNames()
 	}
 	health interface {
-		problem(*binding) string
+		problem(*binding) error
 		missing(*binding) gossip.Missing
 		reportMissing([]*binding)
 	}
@@ -424,6 +424,7 @@ func (rp *replicator) housekeep(ctx context.Context) {
 		}
 		if b.Stage != feature.Leaving { // drop has logged why
 			b.logProblem(rp.log, rp.health.problem(b))
+			b.logMissingRow(rp.log, now)
 		}
 		if filled, _ := rp.cluster.Filled(b.Name); filled && b.Stage == feature.Live {
 			b.State.Lags.Begin(rp.clock.wall(now))

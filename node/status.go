@@ -118,8 +118,13 @@ func (n *Node) mapStatus(b *binding) MapStatus {
 	s.Counters = Counters{Captured: c.Captured, Own: c.Own, Failed: c.Failed, Dropped: c.Dropped, Missed: c.Missed, MissedFound: b.capture.misses.found, Caught: c.Caught,
 		Collected: b.State.Store.Collected(), Deleted: b.State.Store.Refused(), LoadsRefused: n.lists.maps[&b.Map].loadsRefused, Counters: b.State.Counters}
 	s.PendingApply, _ = b.State.Backlog.Pending()
-	s.Unresolved, s.MissingRow = b.survey.Obstacles(b.State).Unresolved()
-	s.Error = n.health.problem(b)
+	if entries, row := b.survey.Obstacles(b.State).Unresolved(); entries > 0 {
+		s.Unresolved = entries
+		s.MissingRow = row.Error()
+	}
+	if err := n.health.problem(b); err != nil {
+		s.Error = err.Error()
+	}
 	return s
 }
 

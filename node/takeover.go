@@ -10,6 +10,7 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/phrase"
+	"github.com/mapgossip/mapgossip/internal/private"
 	"github.com/mapgossip/mapgossip/node/internal/detect"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/node/reconcile"
@@ -316,10 +317,10 @@ func (n *Node) reportFilled(b *binding, held []crdt.Slot, report *RoleReport) er
 				report.Written++
 			}
 		}
-		report.Error = n.health.problem(b)
+		report.Error = private.Reveal(n.health.problem(b))
 		if o := b.survey.Obstacles(b.State); report.Error == "" && o.Excused.Entries > 0 {
 			entries, row := o.Unresolved()
-			report.Error = fmt.Sprintf("%s not in the kernel map: %s", phrase.Agree(entries, "entry is", "entries are"), row)
+			report.Error = fmt.Sprintf("%s not in the kernel map: %s", phrase.Agree(entries, "entry is", "entries are"), private.Reveal(row))
 		}
 	})
 	if err != nil {

@@ -2,6 +2,7 @@ package advisor
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"time"
 
@@ -140,19 +141,40 @@ func (m *Monitor) Pending() bool { return !m.decided }
 
 // Missing returns the fields that the map seems to lack in one line, such as
 // "value.last_seen: time, key.ifindex: interface".
-func (m *Monitor) Missing() string { return m.missingText(func(schema.Field) bool { return false }) }
+func (m *Monitor) Missing() string { return fieldsLine(m.missing) }
 
-// MissingBeside is Missing without the fields for which Revise gives other advice.
-func (m *Monitor) MissingBeside() string { return m.missingText(m.overrules) }
-
-func (m *Monitor) missingText(skip func(schema.Field) bool) string {
-	var fields []sample.Advised
-	for _, f := range m.missing {
-		if !skip(f) {
-			fields = append(fields, sample.Advised{Field: f})
-		}
+// MissingBeside is Missing for the status. It leaves out the fields for which Revise gives other
+// advice, and the values in conditions, because these are samples of the map.
+func (m *Monitor) MissingBeside() string {
+	fields := slices.DeleteFunc(slices.Clone(m.missing), m.overrules)
+	for i, f := range fields {
+		fields[i] = withPlaceholders(f)
 	}
-	return fieldsText(fields, ", ")
+	return fieldsLine(fields)
+}
+
+// withPlaceholders returns f with a placeholder for each value in its conditions.
+func withPlaceholders(f schema.Field) schema.Field {
+	f.When = maps.Clone(f.When)
+	for member := range f.When {
+		f.When[member] = "VALUE"
+	}
+	return f
+}
+
+func fieldsLine(fields []schema.Field) string {
+	var advised []sample.Advised
+	for _, f := range fields {
+		advised = append(advised, sample.Advised{Field: f})
+	}
+	return fieldsText(advised, ", ")
+}
+
+// quotesSample reports whether a finding recommends a field with a condition. The value in that
+// condition is a sample of the map.
+func quotesSample(f finding.Finding) bool {
+	fields, _ := schema.ParseFields(f.Setting) // Other settings are no fields.
+	return slices.ContainsFunc(fields, func(field schema.Field) bool { return len(field.When) > 0 })
 }
 
 // overrules reports whether the judgement has its own advice for the bytes of a field.
@@ -188,7 +210,7 @@ func (m *Monitor) otherwiseTime(list finding.List) string {
 	if at < 0 {
 		return ""
 	}
-	return ". Only if " + m.judgement.Start + " is a timestamp that starts no window, add " + sample.Quote(fields[at])
+	return ". Only if " + m.judgement.Start + " is a timestamp that starts no window, add " + sample.Quote(withPlaceholders(fields[at]))
 }
 
 // proposes reports whether MissingBeside has a field for the bytes of a configuration line.
@@ -204,6 +226,11 @@ func (m *Monitor) Revise(list finding.List, c option.MapConfig, shape mapwatch.S
 	list = slices.DeleteFunc(list, func(f finding.Finding) bool {
 		return f.Map == c.Name && f.Kind == finding.MissingField && m.proposes(f.Setting)
 	})
+	for i, f := range list {
+		if f.Map == c.Name && quotesSample(f) { // The status is public.
+			list[i].Remedy = "'mapgossip suggest " + c.Target + "' says what to configure"
+		}
+	}
 	advice, has := PurposeFinding(m.judgement, c, shape)
 	if !has {
 		return list

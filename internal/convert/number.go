@@ -3,7 +3,9 @@ package convert
 import (
 	"encoding/binary"
 	"fmt"
+	"strconv"
 
+	"github.com/mapgossip/mapgossip/internal/private"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
@@ -66,7 +68,7 @@ func (n *number) convert(now, old []byte) error {
 	if n.renumbered != nil {
 		is, has := n.renumbered[value]
 		if !has {
-			return fmt.Errorf("%s is %d, for which the two enums have no common name", n.path, int64(value))
+			return n.refusal(strconv.FormatInt(int64(value), 10), "for which the two enums have no common name")
 		}
 		value = is
 		negative = n.to.Signed && int64(is) < 0
@@ -78,9 +80,14 @@ func (n *number) convert(now, old []byte) error {
 		n.to.store(now, value)
 		return nil
 	case negative:
-		return fmt.Errorf("%s is %d, which does not fit its new type", n.path, int64(value))
+		return n.refusal(strconv.FormatInt(int64(value), 10), "which does not fit its new type")
 	}
-	return fmt.Errorf("%s is %d, which does not fit its new type", n.path, value)
+	return n.refusal(strconv.FormatUint(value, 10), "which does not fit its new type")
+}
+
+// refusal returns the error for a number that cannot be converted. Only private.Reveal shows the number.
+func (n *number) refusal(value, why string) error {
+	return private.Hide(fmt.Errorf("%s is %s, %s", n.path, value, why), n.path+" is a number "+why)
 }
 
 // extend returns the number in the low bits of n.

@@ -44,10 +44,10 @@ type Obstacles struct {
 
 // Unresolved returns how many entries wait for a missing table row that does not keep the host from
 // taking traffic. row describes one of the missing rows.
-func (o Obstacles) Unresolved() (entries int, row string) {
+func (o Obstacles) Unresolved() (entries int, row error) {
 	entries = o.Excused.Entries + o.Removed.Entries
 	if entries > 0 {
-		row = cmp.Or(o.Excused.Why, o.Removed.Why, errors.New("'mapgossip rehearse' names the rows")).Error()
+		row = cmp.Or(o.Excused.Why, o.Removed.Why, errors.New("'mapgossip rehearse' names the rows"))
 	}
 	return entries, row
 }

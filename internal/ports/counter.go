@@ -394,7 +394,7 @@ func (c *counterMap) move(due map[string]bool, used map[string][]uint64, waterma
 			continue
 		}
 		if r.from>>(8*c.field.Bytes) != 0 {
-			c.err = fmt.Errorf("a connection has port %d, and %s can hold no higher one: if your program begins again after the highest port, say which one that is, such as from 1024 to 65535", r.from-1, c.spec.Target)
+			c.err = fmt.Errorf("a connection has so high a port that %s can hold no higher one: if your program begins again after the highest port, say which one that is, such as from 1024 to 65535", c.spec.Target)
 			continue
 		}
 		c.validation.started = false

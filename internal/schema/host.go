@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/mapgossip/mapgossip/internal/private"
 )
 
 // Host holds the facts about a host that translation needs. It must not be modified once it is in use.
@@ -143,7 +145,7 @@ func (i Interfaces) index(name interfaceName, most uint64, inKey bool) (uint64, 
 	index, known := i.indexes[first]
 	switch {
 	case !known || index > most:
-		return 0, &MissingInterface{Name: name.String()}
+		return 0, missingInterface(name.String())
 	case name != first && inKey: // The element would be read back under the primary name, as another key.
 		return 0, &MissingInterface{name.String(), first.String()}
 	}
@@ -162,6 +164,16 @@ func (i Interfaces) name(index uint64) (name interfaceName, known bool) {
 		return name, false
 	}
 	return name, true
+}
+
+// missingInterface returns a MissingInterface. The name of an interface is public, but an index
+// without a name is not: it is the bytes of a key or a value, which can be anything.
+func missingInterface(name string) error {
+	err := &MissingInterface{Name: name}
+	if _, unknown := unknownIndex(name); unknown {
+		return private.Hide(err, "it has an interface index (see the agent's log) of the host that wrote it, which had no such interface")
+	}
+	return err
 }
 
 // unknownIndex extracts the index from a placeholder name, see unknownMark.

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/mapgossip/mapgossip/internal/private"
 )
 
 // Interface, Number and HardwareAddress share one mechanism: the shared form carries a name, and
@@ -106,8 +108,7 @@ func (p *Part) writeNumber(f *field, host, shared []byte, h *Host) (err error) {
 	switch {
 	case isZero(name) && f.copies():
 		if p.name == "key" && h.table(f).nameOf(f.load(shared)) != nil {
-			return fmt.Errorf("%w, %s: the entry waits; if the address means the same on all hosts, make the field same",
-				errOwnAddress, strings.ReplaceAll(fmt.Sprintf("% x", shared[f.at:][:f.bytes]), " ", ":"))
+			return ownAddress(shared[f.at:][:f.bytes])
 		}
 		return nil
 	case isNoRow(name) && p.name == "key":
@@ -129,6 +130,13 @@ func (p *Part) writeNumber(f *field, host, shared []byte, h *Host) (err error) {
 	}
 	f.store(host, number)
 	return err
+}
+
+// ownAddress returns errOwnAddress with the remedy. Only private.Reveal shows the address.
+func ownAddress(address []byte) error {
+	const remedy = "the entry waits; if the address means the same on all hosts, make the field same"
+	whole := fmt.Errorf("%w, %s: %s", errOwnAddress, strings.ReplaceAll(fmt.Sprintf("% x", address), " ", ":"), remedy)
+	return private.Hide(whole, errOwnAddress.Error()+" (see the agent's log): "+remedy)
 }
 
 func (f *field) missing(shared []byte) error {

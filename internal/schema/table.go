@@ -259,13 +259,20 @@ type MissingRow struct {
 func (e *MissingRow) IsMoot() bool { return e.Removed || e.Unserved }
 
 func (e *MissingRow) Error() string {
+	return e.describe("the entry's " + e.By + " (see the agent's log)")
+}
+
+// Revealed implements private.Error.
+func (e *MissingRow) Revealed() string { return e.describe(fmt.Sprintf("%s=0x%x", e.By, e.Content)) }
+
+func (e *MissingRow) describe(content string) string {
 	if e.Content == nil {
 		return fmt.Sprintf("their number had no row in table %s of the host that wrote them, so it is zero here: unless the row was removed, correct the field", e.Table)
 	}
 	if e.Removed {
-		return fmt.Sprintf("table %s has no row with %s=0x%x, nor has their owner", e.Table, e.By, e.Content)
+		return fmt.Sprintf("table %s has no row with %s, nor has their owner", e.Table, content)
 	}
-	return fmt.Sprintf("table %s has no row with %s=0x%x: the entry waits for it", e.Table, e.By, e.Content)
+	return fmt.Sprintf("table %s has no row with %s: the entry waits for it", e.Table, content)
 }
 
 // errOwnAddress is the error for an entry whose key has one of this host's hardware addresses as

@@ -56,7 +56,7 @@ func (h *handle) Lookup(key []byte) ([]byte, error) {
 	}
 	value, ok := h.m.values[own]
 	if !ok {
-		return nil, fmt.Errorf("look up key %x in map %s: %w", key, h.shape.Target, mapwatch.ErrNotFound)
+		return nil, fmt.Errorf("look up key in map %s: %w", h.shape.Target, mapwatch.ErrNotFound)
 	}
 	if strike(&h.m.faults.misread) {
 		if other, ok := h.m.otherValueLocked(own); ok {

@@ -157,7 +157,7 @@ func (h *handle) countedLocked(key []byte) ([]byte, error) {
 	}
 	value, there := h.m.values[string(key)]
 	if !there && !h.m.shape.IsArray() {
-		return nil, fmt.Errorf("count at key %x in map %s: %w", key, h.shape.Target, mapwatch.ErrNotFound)
+		return nil, fmt.Errorf("count in map %s: %w", h.shape.Target, mapwatch.ErrNotFound)
 	}
 	element := make([]byte, h.m.shape.ElementBytes())
 	copy(element, value)

@@ -131,7 +131,7 @@ type MapStatus struct {
 	LocalReason    string           `json:"local_reason"`              // why a program can lose changes of local fields while the agent writes their element; empty: it cannot
 	CapacityReason string           `json:"capacity_reason,omitempty"` // why the agent can insert fewer elements than MaxEntries, and the remedy
 	Unresolved     int              `json:"unresolved,omitempty"`      // entries that wait for a row that no host is known to use; they are not in PendingApply
-	MissingRow     string           `json:"missing_row,omitempty"`     // one of these rows
+	MissingRow     string           `json:"missing_row,omitempty"`     // describes one of these rows; only the log has its content
 	Capture        string           `json:"capture"`
 	CaptureReason  string           `json:"capture_reason"` // why the map is not captured in a better way
 	Direction      option.Direction `json:"direction"`
@@ -189,7 +189,8 @@ type MapStatus struct {
 }
 
 // FirstRead says what happened to the elements that a kernel map held when the agent first read it.
-// It is no fault, and changes no verdict. The JSON names are a contract.
+// It is no fault, and changes no verdict. The examples are the only content of a map in a Status, and
+// are empty in the answers over HTTP. The JSON names are a contract.
 type FirstRead struct {
 	At           time.Time `json:"at"`
 	Replaced     int       `json:"replaced"`      // values of this host that the cluster's entries replaced

@@ -11,6 +11,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/private"
 	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
@@ -272,7 +273,7 @@ func (r *run) obstacleTo(t *tally, e element) cause {
 	case evicted, m.Into != "" && m.WritableReason != "" && !pending, pending && errors.Is(m.Refusal, mapwatch.ErrFull):
 		return full
 	case pending && m.Refusal != nil:
-		return cause{m.Name, KindRefused, m.Refusal.Error()}
+		return cause{m.Name, KindRefused, private.Reveal(m.Refusal)}
 	case pending:
 		return cause{m.Name, KindLate, ""}
 	}
@@ -294,7 +295,7 @@ func missingName(m *Map, e crdt.Entry) (kind, why string) {
 	if err == nil {
 		return "", ""
 	}
-	why, waits := strings.CutSuffix(err.Error(), ": the entry waits for it")
+	why, waits := strings.CutSuffix(private.Reveal(err), ": the entry waits for it")
 	if errors.As(err, new(*schema.MissingRow)) {
 		if waits {
 			why += ": add that row on this host"

@@ -127,7 +127,7 @@ func connected(t *testing.T) (a, b *numbering) {
 }
 
 // TestNumbersWaitForTheirRow checks that an entry stays out of the kernel map while this host's
-// table lacks its server, and that both the status and a failover rehearsal name that server.
+// table lacks its server, and that the status names the table, and a failover rehearsal that server.
 func TestNumbersWaitForTheirRow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := connected(t)
@@ -139,7 +139,7 @@ func TestNumbersWaitForTheirRow(t *testing.T) {
 			t.Errorf("b has %d elements, and number 0 became %x", b.Map.Len(), value)
 		}
 		missing := fmt.Sprintf("table %s has no row with value[0:4]=0x%x", serversPin, pair32(104, 0)[:4])
-		if s := b.MapStatus(t); s.PendingApply != 1 || !strings.Contains(s.Error, missing) {
+		if s := b.MapStatus(t); s.PendingApply != 1 || !strings.Contains(s.Error, "table "+serversPin+" has no row") {
 			t.Errorf("%d entries wait: %s", s.PendingApply, s.Error)
 		}
 		if r := b.RehearseOne(t, "n0"); r.GoOn != 4 || len(r.Obstacles) != 1 || r.Obstacles[0].Kind != node.ObstacleRow || !strings.Contains(r.Obstacles[0].Text, missing) {
