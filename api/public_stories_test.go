@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/test/nodetest"
@@ -35,6 +36,7 @@ func publicStories() map[string]func(*stage) {
 		"unfilled map":      markedUnfilledMap,
 		"targets":           markedTargets,
 		"clocks":            markedClocks,
+		"audit":             markedAudit,
 		"undeclared fields": markedUndeclaredFields,
 	}
 }
@@ -52,8 +54,6 @@ func codesWithoutEntries() []string {
 		// These are fixed sentences about a map, with its name and at most a count or a duration.
 		strings.Fields("ambiguous-writes attaching capacity-limited elements-held forgotten-deletes late-scans"),
 		strings.Fields("renumbering-failed timer-ignored tombstones-dropped"),
-		// These compare the configuration with the code of programs.
-		strings.Fields("audit unshared-map"),
 	)
 }
 
@@ -388,4 +388,19 @@ func markedUndeclaredFields(s *stage) {
 		nodetest.Pass(time.Second)
 	}
 	s.visitAfter(0)
+}
+
+// The audit reads the elements of a map with a wrong field, and of a map that is not replicated.
+func markedAudit(s *stage) {
+	h := s.host(mapwatch.Shape{KeyBytes: 8, ValueBytes: 16})
+	h.Config.Maps[0].Fields = "value[8:16]: time"
+	h.Map.SetUses(nodetest.UseOf(8, code.IsDuration))
+	unshared := h.Kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/reverse", Name: "reverse"})
+	key := code.Member{Key: true, Bytes: 8}
+	ofFlows := code.Use{Member: key, Does: code.Copies, From: code.Member{Map: h.Map.Shape().ID, Bytes: 8}}
+	unshared.SetUses(code.Use{Member: key, Does: code.Inserts}, ofFlows, nodetest.UseOf(0, code.Reads))
+	s.must(unshared.Write(wideMark(0), wideMark(1), 0))
+	s.write(h, 0, markCount)
+	s.up(h)
+	s.visitAfter(10 * time.Minute)
 }

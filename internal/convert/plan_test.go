@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/private"
 	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/test/seed"
@@ -142,7 +143,7 @@ func TestValue(t *testing.T) {
 			}
 			switch {
 			case c.refusal != "":
-				if err == nil || !strings.Contains(err.Error(), c.refusal) {
+				if !strings.Contains(private.Reveal(err), c.refusal) {
 					t.Errorf("got %v, want a refusal with %q", err, c.refusal)
 				}
 			case err != nil || !bytes.Equal(got, parse(t, c.to, c.want)):
