@@ -10,7 +10,9 @@ printf '#include <linux/bpf.h>\n#include <bpf/bpf_helpers.h>\n%s\nSEC("xdp") int
 	clang -O2 -g -target bpf -I "/usr/include/$(uname -m)-linux-gnu" -x c -c - -o /run/rules.o
 echo "$settings" >/run/agent.yaml
 on lb-1 "bpftool prog load /run/rules.o /sys/fs/bpf/pass pinmaps /sys/fs/bpf
-	mapgossip agent --config /run/agent.yaml --bind 192.0.2.1 &" >/run/agent.log 2>&1
+	(umask 077; mapgossip keygen >/run/proxy.key)
+	mapgossip agent --config /run/agent.yaml --bind 192.0.2.1 --keyring /run/proxy.key --state-dir /run/proxy.state &
+	echo \$! >/run/agent.pid" >/run/agent.log 2>&1
 on lb-1 "mapgossip status --wait 5m" >/run/status.log
 
 # The host gets the machine's nginx.conf, but none of its sites.
@@ -97,3 +99,11 @@ done
 want 200 "${reader[@]}" "$rules/entries/198.51.100.1?typed=1"
 jq -e '.value.port == 443' /run/answer.log
 on lb-1 "mapgossip status --wait 5m" >/run/status.log
+
+# A proxy whose user is no operator gets the status and the metrics, but no entry and no write.
+sed -i '/^operator:/d' /run/agent.yaml
+kill -HUP "$(</run/agent.pid)"
+await want 403 "${reader[@]}" $rules/entries 2>/dev/null
+grep -q -- '--operator www-data' /run/answer.log
+want 403 "${writer[@]}" $rules/put -d "$entry"
+for path in / /metrics /v1/status; do want 200 "${reader[@]}" "$path"; done
