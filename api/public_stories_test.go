@@ -47,8 +47,7 @@ func codesWithoutEntries() []string {
 	return slices.Concat(
 		// These are about the process, its files and its listeners.
 		strings.Fields("capabilities-kept capabilities-not-dropped config-file endpoint-failed environment environment-mistake event-program file-modes"),
-		strings.Fields("keyring-not-applied keyring-readable keyring-unusable memory-limit pinned-hooks service-manager unknown-operator watchdog"),
-		strings.Fields("open-access stateless"),
+		strings.Fields("keyring-not-applied keyring-unusable memory-limit pinned-hooks service-manager unknown-operator watchdog"),
 		// These are about members and the network.
 		strings.Fields("conflict no-exchange path split"),
 		// These are fixed sentences about a map, with its name and at most a count or a duration.

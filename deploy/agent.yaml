@@ -76,9 +76,9 @@ keyring: /etc/mapgossip/keyring
 # Commands and the page. Whoever may open the socket is an operator: here, only root.
 http: unix:/run/mapgossip/http.sock
 
-# If http is a TCP port: who may give commands and read maps, as USER or group:GROUP.
-# Default: every user of this host.
-#operator: [root]
+# If http is a TCP port: who else may give commands and read maps, as USER or group:GROUP.
+# Default: only root and the agent's user.
+#operator: [alice, "group:netops"]
 
 # If http is a TCP port: further names under which it answers reads, such as a DNS alias or a proxy's name.
 # Default: none.

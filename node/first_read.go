@@ -62,7 +62,7 @@ func keepsKeys(c MapConfig) bool { return c.Direction == DirectionReceive || c.E
 func (f *firstReads) reportReleased(m *feature.Map) {
 	keys, example := m.State.FirstRead.TakeReleased()
 	if keys > 0 {
-		f.host.Board.Report(finding.KeysReleased(m.Name, keys, ""), "added", keys, "added_key", inspect.KeyText(m.Kernel, m.DeclaredKey(), example))
+		f.host.Board.Report(finding.KeysReleased(m.Name, keys), "added", keys, "added_key", inspect.KeyText(m.Kernel, m.DeclaredKey(), example))
 	}
 }
 

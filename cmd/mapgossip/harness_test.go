@@ -137,7 +137,8 @@ func newMux(n api.Node) http.Handler {
 // answerOf returns what h answers to a GET of path.
 func answerOf(t *testing.T, h http.Handler, path string) string {
 	w := httptest.NewRecorder()
-	h.ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, path, nil))
+	overSocket := context.WithValue(t.Context(), http.LocalAddrContextKey, &net.UnixAddr{Net: "unix"})
+	h.ServeHTTP(w, httptest.NewRequestWithContext(overSocket, http.MethodGet, path, nil))
 	return w.Body.String()
 }
 

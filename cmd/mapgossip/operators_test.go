@@ -13,7 +13,7 @@ import (
 func TestCheckOperators(t *testing.T) {
 	pin := need.BPFFS(t) + "/flows"
 	for operators, want := range map[string]string{
-		"":                    "every user of this host can",
+		"":                    "1 map; nothing",
 		"root,4711 group:0":   "1 map; nothing",
 		"root no-such-person": `operator "no-such-person" is unknown`,
 		"@adm":                "want USER or group:GROUP",

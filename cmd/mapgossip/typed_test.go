@@ -3,24 +3,11 @@ package main
 import (
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/mapgossip/mapgossip/test/need"
 )
-
-// TestOpenHTTPWarns: --http shows all content, so an address that other hosts reach is worth a word.
-func TestOpenHTTPWarns(t *testing.T) {
-	path := filepath.Join(need.BPFFS(t), "flows")
-	pinMap(t, path, 8)
-	for address, warns := range map[string]bool{"0.0.0.0:0": true, "127.0.0.1:0": false, "unix:" + filepath.Join(t.TempDir(), "s"): false, "": false} {
-		r := invoke(t, nil, "agent", "--check", "--node", "n", "--bind", freePort(t), "--map", path, "--http", address)
-		if strings.Contains(r.stderr, "can read the content of all maps") != warns || warns && !strings.Contains(r.stderr, "--metrics") {
-			t.Errorf("%q: %s", address, r.stderr)
-		}
-	}
-}
 
 // TestKeyringWithEnforcedFIPS: Go then refuses memberlist's use of AES-GCM. Another start does not help.
 func TestKeyringWithEnforcedFIPS(t *testing.T) {

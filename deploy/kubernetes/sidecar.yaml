@@ -51,7 +51,6 @@ spec:
             - --keyring=/etc/mapgossip/keyring
             - --state-dir=/var/lib/mapgossip
             - --metrics=:7948
-            - --operator=root
           env:
             - name: POD_UID
               valueFrom: {fieldRef: {fieldPath: metadata.uid}}

@@ -14,9 +14,6 @@ import (
 	"slices"
 )
 
-// OpenWarning is the warning for an agent that listens on TCP and has no operators.
-const OpenWarning = "every user of this host can read the maps, and stop or command the agent: set --operator root, or make --http a unix socket"
-
 // Level says who may use a route of the HTTP API. The operators are root, the agent's user, and the
 // users and groups that --operator names.
 type Level int

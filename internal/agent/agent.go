@@ -56,9 +56,6 @@ func Run(ctx context.Context, o config.Options, source *config.Source, stdout, s
 	if o.KeyringFile != "" {
 		o.Config.KeepKeyring = reloader.keyring.write
 	}
-	if !o.HTTP.Off() && !o.HTTP.IsLocal() && len(o.Operators) == 0 {
-		log.Warn("anyone who reaches this address can read the content of all maps: give --http an address of this host only, and --metrics one for what other hosts need (/metrics, /healthz, /readyz)", "http", o.HTTP, "code", string(finding.CodeOpenAccess))
-	}
 	o.Config.Logger = log
 	if o.Check {
 		capabilities, err := restrictToUnit(ctx, source.Getenv("PATH"))

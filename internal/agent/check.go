@@ -207,7 +207,7 @@ func check(ctx context.Context, o config.Options, capabilities string, envWarnin
 			row(at.flag, at.String()+": free")
 		}
 	}
-	for _, text := range accessWarnings(o) {
+	for _, text := range unknownOperators(o) {
 		warn("warning", text)
 	}
 	if len(faults) > 0 {

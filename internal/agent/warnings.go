@@ -52,11 +52,3 @@ func checkEnvironment(board *finding.Board, log *slog.Logger, source *config.Sou
 		log.Info("settings come from the environment, which wins over the configuration file", "file", file, "from_environment", strings.Join(all, " "))
 	}
 }
-
-// accessWarnings returns what --check says about who may command the agent.
-func accessWarnings(o config.Options) []string {
-	if o.HTTP.Network == "tcp" && len(o.Operators) == 0 {
-		return []string{access.OpenWarning}
-	}
-	return unknownOperators(o)
-}

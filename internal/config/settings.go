@@ -193,12 +193,12 @@ http: unix:/run/mapgossip/http.sock`,
 			name: "operator", value: "USER|group:GROUP",
 			list: true, reloaded: true, read: func(c *Source, s setting) { o.Operators = c.operators(s.name) },
 			show: func(c *api.Config) { c.Operators = append([]string{}, o.Operators...) },
-			help: `repeatable, by name or ID. Over TCP, only operators, root and the agent's user may change
-anything or read a map's content. Members, status, probes and metrics stay readable.
-(default: every user of this host may, but only readers of the keyring may change keys)`,
-			example: `# If http is a TCP port: who may give commands and read maps, as USER or group:GROUP.
-# Default: every user of this host.
-#operator: [root]`,
+			help: `repeatable, by name or ID: who may give commands and read a map's content over TCP,
+besides root and the agent's user. Everybody may read members, status, probes and metrics,
+which have no key and no value. (default: nobody else)`,
+			example: `# If http is a TCP port: who else may give commands and read maps, as USER or group:GROUP.
+# Default: only root and the agent's user.
+#operator: [alice, "group:netops"]`,
 		},
 		{
 			name: "http-host", value: "NAME",

@@ -47,7 +47,6 @@ const (
 	CodeLoadRefused            Code = "load-refused"
 	CodeMemoryLimit            Code = "memory-limit"
 	CodeMissedRenewals         Code = "missed-renewals"
-	CodeOpenAccess             Code = "open-access"
 	CodeOptionConflict         Code = "option-conflict"
 	CodePinnedHooks            Code = "pinned-hooks"
 	CodeProgramGone            Code = "program-gone"
@@ -142,7 +141,6 @@ var codeTraits = map[Code]trait{
 	CodeLoadRefused:            quiet,
 	CodeMemoryLimit:            plain,
 	CodeMissedRenewals:         harmless,
-	CodeOpenAccess:             harmless | quiet,
 	CodeOptionConflict:         harmless,
 	CodePinnedHooks:            plain,
 	CodeProgramGone:            plain,

@@ -53,27 +53,27 @@ func FirstRead(mapName string, r status.FirstRead) Finding {
 		lost = append(lost, fmt.Sprintf("deleted %d", r.Deleted))
 	}
 	if len(lost) > 0 {
-		effects = append(effects, "the cluster's entries "+strings.Join(lost, " and ")+" of this host's values"+forExample(r.Example))
+		effects = append(effects, "the cluster's entries "+strings.Join(lost, " and ")+" of this host's values")
 		remedies = append(remedies, "the cluster wins over what a loader writes at its start, so write settings after /fitz?map="+mapName+" answers 200, or use 'mapgossip put'")
 	}
 	if r.Added > 0 {
-		effects = append(effects, "this host added "+phrase.Count(r.Added, "key")+" to the running cluster"+forExample(r.AddedExample))
+		effects = append(effects, "this host added "+phrase.Count(r.Added, "key")+" to the running cluster")
 		remedies = append(remedies, "an old image or file can bring back keys that the cluster deleted long ago, so check the added keys, and empty the map before a host joins")
 	}
 	if r.Guessed > 0 {
-		effects = append(effects, "it guessed whether the counters of "+phrase.Count(r.Guessed, "key")+" are copies or new counts"+forExample(r.GuessedExample))
+		effects = append(effects, "it guessed whether the counters of "+phrase.Count(r.Guessed, "key")+" are copies or new counts")
 		remedies = append(remedies, "a wrong guess loses counts or doubles a sum, so set 'loader: fresh' if your loader starts with empty counters, or 'loader: copies' if it copies them")
 	}
-	evidence := "map " + mapName + ": when the agent first read the map at " + r.At.UTC().Format(time.RFC3339) + ", " + strings.Join(effects, ", and ")
+	evidence := "map " + mapName + ": when the agent first read the map at " + r.At.UTC().Format(time.RFC3339) + ", " + strings.Join(effects, ", and ") + examplesInLog
 	return Finding{code: CodeFirstRead, Map: mapName, Kind: notice, field: func(s *status.MapStatus) { s.FirstRead = &r },
 		Evidence: evidence, Remedy: strings.Join(remedies, "; ")}
 }
 
 // KeysReleased returns the finding that keys which had stayed on this host have reached the cluster,
-// because the map's options now let this host send. example is one of these keys.
-func KeysReleased(mapName string, keys int, example string) Finding {
+// because the map's options now let this host send.
+func KeysReleased(mapName string, keys int) Finding {
 	return Finding{code: CodeKeysReleased, Map: mapName,
-		Evidence: "map " + mapName + ": its options no longer keep new keys on this host, so this host added " + phrase.Count(keys, "key") + " to the cluster" + forExample(example),
+		Evidence: "map " + mapName + ": its options no longer keep new keys on this host, so this host added " + phrase.Count(keys, "key") + " to the cluster" + examplesInLog,
 		Remedy:   "check these keys, and remove unwanted ones with 'mapgossip delete'"}
 }
 
@@ -83,9 +83,5 @@ func DuplicateName(name, addr string) Finding {
 		Remedy: "give that host a --node of its own, and start its agent again"}
 }
 
-func forExample(key string) string {
-	if key == "" {
-		return ""
-	}
-	return " (for example, key " + key + ")"
-}
+// examplesInLog stands in for the keys that a finding is about, because findings are public.
+const examplesInLog = " (the agent's log has examples)"

@@ -32,7 +32,7 @@ zoneLabel: ""
 profiles: {}
 
 # Who may command the agents and read the maps over a node's loopback: root, or user IDs such as
-# "1000 1001". kubectl exec and port-forward count as root. "" admits every user of the node.
+# "1000 1001". kubectl exec and port-forward count as root.
 operator: root
 
 # Ports of the nodes. The default port of the agent, 7946, is that of MetalLB, Serf and
