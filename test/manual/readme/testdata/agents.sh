@@ -17,6 +17,6 @@ for _ in 1 2; do
 	on lb-1 "curl -fsS http://127.0.0.1:7947/ | grep -F '<title>mapgossip'"
 
 	on lb-1 "$4"
-	await on lb-1 "ss -Hltun >/run/sockets && ! test -s /run/sockets"
+	on lb-1 "ss -Hltun >/run/sockets && ! test -s /run/sockets"
 	on lb-1 "! compgen -G '/sys/fs/bpf/demo*' && ! compgen -G '/run/demo*'"
 done
