@@ -61,10 +61,12 @@ func (f *keyringFile) knows(content keys) bool {
 // agent has yet to apply.
 func (f *keyringFile) write(content [][]byte) error {
 	path := f.name()
-	if present, err := config.ReadKeyring(path); err == nil && !f.knows(present) {
+	present, err := config.ReadKeyring(path)
+	wroteSame := keys(content).equal(present) // Agents on loopback share the file.
+	if err == nil && !f.knows(present) && !wroteSame {
 		return fmt.Errorf("somebody has just changed %s, and its keys will replace those in force within %s: then repeat the command", path, 2*keyringInterval)
 	}
-	err := config.WriteKeyring(path, content)
+	err = config.WriteKeyring(path, content)
 	if err == nil {
 		f.note(path, content)
 	}

@@ -86,6 +86,11 @@ func TestKeyringFileIsFollowed(t *testing.T) {
 			t.Fatal(err)
 		}
 		want("the agent's own write", 5, nil)
+		swap(t, line(third)+line(first))
+		if err := f.write(keys{third, first}); err != nil {
+			t.Errorf("after another agent has saved the same keys: %v", err)
+		}
+		want("the same write of two agents", 5, nil)
 		synctest.Wait()
 		if got := board.List(); len(got) > 0 {
 			t.Errorf("the restored file has the findings %q", got.Lines())

@@ -103,6 +103,9 @@ func (r *reloader) read(ctx context.Context) (config.Options, []string, error) {
 		if err != nil {
 			return err
 		}
+		if next.LoopbackKey && read.LoopbackKey && len(read.Config.Keyring) == 0 {
+			return fmt.Errorf("the private keyring %s is gone: restart the agents on loopback, which then make a new one", read.KeyringFile)
+		}
 		restart = next.NeedRestart(read)
 		next.Config.Maps, next.Config.Join, next.LogLevel = read.Config.Maps, read.Config.Join, read.LogLevel
 		next.OnEvent, next.Config.Local = read.OnEvent, read.Config.Local
