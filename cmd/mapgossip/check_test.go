@@ -245,8 +245,9 @@ func TestCheck(t *testing.T) {
 	}
 	id, _ := info.ID()
 	port := freePort(t)
+	keyring := writeFile(t, invoke(t, nil, "keygen").stdout, 0o600)
 	args := []string{"agent", "--check", "--node", "lb-1", "--bind", port, "--advertise", port, "--http", "unix:" + dir + "/../s",
-		"--map", "flows=" + dir + "/flows", "--join", "127.0.0.1:1", "--join", "seed.invalid", "--keyring", writeFile(t, invoke(t, nil, "keygen").stdout, 0o600), "--log-level", "error"}
+		"--map", "flows=" + dir + "/flows", "--join", "127.0.0.1:1", "--join", "seed.invalid", "--keyring", keyring, "--log-level", "error"}
 	for range 2 { // what it bound it has released
 		r := invoke(t, nil, append(args, "--capture", "scan")...)
 		if r.code != 0 || r.stderr != "" {
@@ -254,7 +255,7 @@ func TestCheck(t *testing.T) {
 		}
 		text := regexp.MustCompile(`\(.*\) at present`).ReplaceAllString(r.stdout, "(WHY) at present")
 		text = regexp.MustCompile(`because .*`).ReplaceAllString(text, "because WHY")
-		text = strings.NewReplacer(dir, "DIR", testPlaces().Loopback, "LOOPBACK", port, "PORT", fmt.Sprintf("id %d", id), "id N").Replace(text)
+		text = strings.NewReplacer(dir, "DIR", keyring, "KEYRING", testPlaces().Loopback, "LOOPBACK", port, "PORT", fmt.Sprintf("id %d", id), "id N").Replace(text)
 		golden(t, "check.txt", text)
 	}
 

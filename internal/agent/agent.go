@@ -46,6 +46,9 @@ func Run(ctx context.Context, o config.Options, source *config.Source, stdout, s
 	defer flushLog()
 	early := finding.NewBoard(log) // This board serves until the node has its own.
 	checkEnvironment(early, log, source, o.File)
+	if err := checkStateOwner(o); err != nil {
+		return err
+	}
 	if !o.Check {
 		if err := o.CreateLoopbackKey(); err != nil {
 			return err

@@ -159,6 +159,9 @@ func check(ctx context.Context, o config.Options, capabilities string, envWarnin
 	switch {
 	case err == nil:
 		row("member", fmt.Sprintf("%s of cluster %s, %s", c.Node, c.Cluster, encryption(c.Keyring)))
+		if o.KeyringFile != "" {
+			row("keyring", o.KeyringFile)
+		}
 		if bound {
 			row("bind", fmt.Sprintf("%s: %s", o.Config.Bind, had))
 			break

@@ -44,6 +44,10 @@ type Options struct {
 	// LoopbackState means that Config.StateDir is the default for a loopback address, which the
 	// command leave discards.
 	LoopbackState bool
+	// DefaultState means that Config.StateDir is the default that all other agents of the user have, too.
+	DefaultState bool
+	// NamedByHost means that Config.Node is the host name, and changes with that name.
+	NamedByHost bool
 }
 
 // Options converts and validates the agent's settings. Call it once, after ParseAgent. The error

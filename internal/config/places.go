@@ -10,6 +10,9 @@ import (
 // standardKeyring is the keyring of an agent that names none, unless the agent binds loopback.
 const standardKeyring = "/etc/mapgossip/keyring"
 
+// otherLoopback is the remedy if Places.Loopback cannot be used.
+const otherLoopback = "to keep key and state elsewhere, give --keyring FILE and --state-dir DIR"
+
 // Places are where an agent keeps its key and its state if its configuration does not say.
 type Places struct {
 	Keyring string
@@ -54,6 +57,8 @@ func (c *Source) applyPlaces(o *Options) {
 		o.LoopbackState = true
 	default:
 		config.StateDir = c.places.State
+		o.DefaultState = true
+		o.NamedByHost = c.Text("node") == ""
 	}
 
 	switch {
@@ -91,7 +96,7 @@ func (c *Source) readStandardKeyring(o *Options) {
 func (c *Source) readLoopbackKeyring(o *Options) {
 	keys, err := readOwnKeyring(o.KeyringFile)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		c.faults = append(c.faults, fmt.Errorf("%w; or give --keyring FILE", err))
+		c.faults = append(c.faults, fmt.Errorf("%w; %s", err, otherLoopback))
 	}
 	o.Config.Keyring = keys
 }
@@ -103,7 +108,7 @@ func (o *Options) CreateLoopbackKey() error {
 		return nil
 	}
 	if err := createKeyring(o.KeyringFile); err != nil {
-		return Usage(fmt.Errorf("create a private key for agents on loopback: %w; give --keyring FILE and --state-dir DIR", err))
+		return Usage(fmt.Errorf("create a private key for agents on loopback: %w; %s", err, otherLoopback))
 	}
 	keys, err := readOwnKeyring(o.KeyringFile)
 	o.Config.Keyring = keys

@@ -43,6 +43,15 @@ func checkParent(path string) error {
 	return nil
 }
 
+// Owner returns the member whose state the directory has. Both names are empty if there is no such
+// member, or if the disk stalls.
+func Owner(path string) (cluster, member string) {
+	owner := attempt(new(sync.WaitGroup), state.OS(path), func(files state.FS) result {
+		return result{owner: state.Owner(files)}
+	}).owner
+	return owner.Cluster, owner.Node
+}
+
 // Discard removes a state directory, unless another agent has begun to use it.
 func Discard(path string) error {
 	unlock, err := state.OS(path).Lock()

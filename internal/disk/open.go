@@ -110,6 +110,7 @@ func (c Config) read(files state.FS) (r result) {
 type result struct {
 	dir     *state.Dir
 	saved   *state.Saved
+	owner   state.Identity
 	foreign bool // foreign means that the directory has no state of this member.
 	err     error
 }

@@ -25,6 +25,25 @@ func Read(fs FS, id Identity, log *slog.Logger, check func(meta []byte) error) (
 	return l.saved, nil
 }
 
+// Owner returns the member whose state the directory has, or the zero Identity if it has none that
+// can be read. Like Read, it takes no lock and changes no file.
+func Owner(fs FS) Identity {
+	names, _ := fs.List()
+	for _, generation := range generations(names, journalSuffix) {
+		file, err := OpenReader(fs, journalName(generation))
+		if err != nil {
+			continue
+		}
+		payload, _, _ := newFrameReader(file, file.Size()).next()
+		h, err := parseHeader(payload)
+		file.Close()
+		if err == nil {
+			return h.id
+		}
+	}
+	return Identity{}
+}
+
 // Replace locks a directory whose saved state is incomplete, so that a snapshot can replace that
 // state. Until the snapshot is committed, the old files stay, and Dir.Broken returns the given
 // error. Replace does not create a missing directory, because its disk may only be unmounted.

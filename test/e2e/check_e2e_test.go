@@ -19,7 +19,7 @@ import (
 const (
 	checkPin     = "/sys/fs/bpf/check"
 	checkMapLine = `map +check: /sys/fs/bpf/check \(hash, id [0-9]+, key 4 bytes, value 4 bytes, at most 10 entries\)`
-	checkMember  = `member +n of cluster mapgossip, encrypted by 1 key`
+	checkMember  = `member +n of cluster mapgossip, encrypted by 1 key` + "\n" + `keyring +` + stage.Keyring
 	checkBind    = `bind +0\.0\.0\.0:7946: TCP and UDP are free` + "\n" + `address +10\.77\.0\.[0-9]+:7946 \(the only address\)` + "\n" + checkState
 	checkNoBind  = `bind +0\.0\.0\.0:7946: not tried, because an earlier step failed` + "\n" + checkState
 	checkState   = `state +/tmp/checked: can be used`
