@@ -137,12 +137,10 @@
 // seconds for that.
 //
 // HAZARD: many kernels before Linux 6.9 deadlock if a container ends while a
-// process in it detaches hooks. Where a dying process would do that, ModeAuto
-// scans, and ModeFexit and ModeFentry warn in Host.Log.
-//
-// HAZARD: on those kernels, Options.Pins protects a container only while the
-// hooks are pinned. The kernel can still deadlock if the container is killed
-// while a Watch starts or removes pins, or if the BPF file system ends with it.
+// process in it detaches hooks, with or without Options.Pins. In a container
+// where that can happen, or that cannot be judged, ModeAuto scans, and a scan
+// leaves pinned hooks attached if this process would have to detach them.
+// ModeFexit and ModeFentry attach hooks despite the risk, and warn in Host.Log.
 //
 // HAZARD: Change.Source says what the CPU was doing, not who wrote, and for an
 // interrupt PID and Comm name the interrupted process. Show these fields to

@@ -6,11 +6,14 @@ package capture
 // holds tasks_rcu_exit_srcu while it waits for the other processes (zap_pid_ns_processes in
 // kernel/pid_namespace.c). A dying process detaches its hooks, which waits for that lock
 // (synchronize_rcu_tasks). Only a reboot helps. Linux 6.9 and 6.6.107 have removed the lock.
+//
+// Neither pins nor a fileLink prevent that, because only descriptors hold the hooks while they are
+// attached and tested.
 
 import (
+	"errors"
 	"fmt"
 	"os"
-	"strings"
 
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/asm"
@@ -35,13 +38,14 @@ const (
 )
 
 // findExitLock reads the kernel's BTF instead of its version, because distributions backport the fixes.
+// The lock counts as present unless the search proves that it is missing.
 func findExitLock(kernel *btf.Spec) exitLock {
 	var variable *btf.Var
 	var function *btf.Func
-	hasLock := kernel.TypeByName("tasks_rcu_exit_srcu_srcu_data", &variable) == nil
+	hasLock := !errors.Is(kernel.TypeByName("tasks_rcu_exit_srcu_srcu_data", &variable), btf.ErrNotFound)
 	describesVariables := kernel.TypeByName(ksymProgActive, &variable) == nil
 	if !describesVariables { // Such kernels are old, and have the lock if they have CONFIG_TASKS_RCU.
-		hasLock = kernel.TypeByName("synchronize_rcu_tasks", &function) == nil
+		hasLock = !errors.Is(kernel.TypeByName("synchronize_rcu_tasks", &function), btf.ErrNotFound)
 	}
 	releasesLock := kernel.TypeByName("exit_tasks_rcu_stop", &function) == nil
 	switch {
@@ -56,12 +60,9 @@ func findExitLock(kernel *btf.Spec) exitLock {
 
 // exitFacts holds what decides whether the death of a process with hooks can deadlock the kernel.
 type exitFacts struct {
-	lock           exitLock
-	depth          int  // depth is 0 in the host's PID namespace, 1 in a container, and more in a nested one.
-	isPID1         bool // isPID1 is set if the process is the first of its PID namespace.
-	pinned         bool // pinned is set if the hooks outlive the process.
-	hasFileLinks   bool // hasFileLinks is set if a worker of this kernel detaches a fileLink.
-	writesFileLink bool // writesFileLink is set if the process may create the pin of a fileLink.
+	lock   exitLock
+	depth  int  // depth is 0 in the host's PID namespace, 1 in a container, and more in a nested one.
+	isPID1 bool // isPID1 is set if the process is the first of its PID namespace.
 }
 
 // deadlockRisk is the error for hooks that can deadlock the kernel. Its text names the remedies.
@@ -72,29 +73,23 @@ func (r deadlockRisk) Error() string { return string(r) }
 // risk returns a deadlockRisk, or nil if the process may die with hooks.
 func (f exitFacts) risk() error {
 	exposed := f.lock != lockAbsent && f.depth > 0
-	workerDetaches := f.hasFileLinks && f.writesFileLink
 	// PID 1 of a nested container is a descendant of the outer PID 1, which holds the lock.
 	safeAsPID1 := f.lock == lockHeldForChildren && f.isPID1 && f.depth == 1
-	if !exposed || f.pinned || workerDetaches || safeAsPID1 {
+	if !exposed || safeAsPID1 {
 		return nil
 	}
-	var remedies []string
-	if f.hasFileLinks {
-		remedies = append(remedies, "may write to /sys/fs/bpf")
-	}
+	unless := "runs in the host's PID namespace"
 	if f.lock == lockHeldForChildren {
-		remedies = append(remedies, "is PID 1 of a container that is not nested")
+		unless = "is PID 1 of a container that is not nested, or " + unless
 	}
-	remedies = append(remedies, "runs in the host's PID namespace")
-	unless := strings.Join(remedies, ", ") + " or has --capture-pins"
 	// The short form of status ends at a colon or semicolon, and would hide the remedies.
 	return deadlockRisk("hooks can deadlock this kernel when the container ends, unless the agent " + unless)
 }
 
 // checkDeadlock returns a deadlockRisk if this process must not die with hooks, and another error
 // if it cannot tell. It attaches nothing, because the container can end at any time.
-func checkDeadlock(kernel *btf.Spec, pinned bool) error {
-	facts := exitFacts{lock: findExitLock(kernel), isPID1: os.Getpid() == 1, pinned: pinned}
+func checkDeadlock(kernel *btf.Spec) error {
+	facts := exitFacts{lock: findExitLock(kernel), isPID1: os.Getpid() == 1}
 	if facts.lock == lockAbsent || inHostPIDNamespace() {
 		return nil
 	}
@@ -103,9 +98,17 @@ func checkDeadlock(kernel *btf.Spec, pinned bool) error {
 		return err
 	}
 	facts.depth = depth
-	facts.hasFileLinks = hasFileLinks()
-	facts.writesFileLink = facts.hasFileLinks && mayPinFileLinks()
 	return facts.risk()
+}
+
+// unpinCanDeadlock reports whether removing pinned hooks has the same risk as attaching them. On
+// kernels without a worker for a fileLink, the process that removes the last pin detaches the hook.
+func unpinCanDeadlock(types *btf.Cache) bool {
+	if hasFileLinks() || inHostPIDNamespace() {
+		return false
+	}
+	kernel, err := kernelTypes(types)
+	return err != nil || checkDeadlock(kernel) != nil
 }
 
 // hostPIDNamespace is the inode of the initial PID namespace (PROC_PID_INIT_INO in
@@ -129,7 +132,8 @@ func pidNamespaceDepth(kernel *btf.Spec) (int, error) {
 	if !foundPID || !foundLevel {
 		return 0, fmt.Errorf("%s: the kernel's BTF lacks task_struct.thread_pid or pid.level; use capture mode scan: %w", action, bpfmap.ErrUnsupported)
 	}
-	// read replaces the pointer in R0 by the member at an offset. A failed read yields 0.
+	const failedLabel, unknownDepth = "failed", -1
+	// read replaces the pointer in R0 by the member at an offset.
 	read := func(offsetBytes int32, size asm.Size) asm.Instructions {
 		return asm.Instructions{
 			asm.Mov.Reg(asm.R1, asm.RFP),
@@ -138,6 +142,7 @@ func pidNamespaceDepth(kernel *btf.Spec) (int, error) {
 			asm.Mov.Reg(asm.R3, asm.R0),
 			asm.Add.Imm(asm.R3, offsetBytes),
 			asm.FnProbeReadKernel.Call(),
+			asm.JNE.Imm(asm.R0, 0, failedLabel),
 			asm.LoadMem(asm.R0, asm.RFP, -8, size),
 		}
 	}
@@ -145,6 +150,7 @@ func pidNamespaceDepth(kernel *btf.Spec) (int, error) {
 	instructions = append(instructions, read(threadPID, asm.DWord)...)
 	instructions = append(instructions, read(level, asm.Word)...)
 	instructions = append(instructions, asm.Return())
+	instructions = append(instructions, asm.Mov.Imm(asm.R0, unknownDepth).WithSymbol(failedLabel), asm.Return())
 	program, err := ebpf.NewProgram(&ebpf.ProgramSpec{Name: "pid_level", Type: ebpf.RawTracepoint, Instructions: instructions, License: "GPL"})
 	if err != nil {
 		return 0, explainRefusal(action, err)
@@ -153,6 +159,9 @@ func pidNamespaceDepth(kernel *btf.Spec) (int, error) {
 	depth, err := program.Run(&ebpf.RunOptions{})
 	if err != nil {
 		return 0, explainRefusal(action, err)
+	}
+	if int32(depth) == unknownDepth {
+		return 0, fmt.Errorf("%s: the kernel refused to read the PID namespace's level; run the agent in the host's PID namespace: %w", action, bpfmap.ErrUnsupported)
 	}
 	return int(depth), nil
 }

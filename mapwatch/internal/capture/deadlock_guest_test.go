@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -109,14 +110,12 @@ func awaitVictim(t *testing.T, victim *exec.Cmd) {
 }
 
 // detachCanDeadlock uses other evidence than the code under test: the kernel's symbols instead of
-// its BTF. The guest's /sys/fs/bpf is writable.
+// its BTF.
 func detachCanDeadlock(t *testing.T) bool {
 	t.Helper()
 	symbols, err := os.ReadFile("/proc/kallsyms")
 	must(t, err)
-	version, err := features.LinuxVersionCode()
-	must(t, err)
-	return strings.Contains(string(symbols), " tasks_rcu_exit_srcu\n") && version < capture.FileLinkSince
+	return strings.Contains(string(symbols), " tasks_rcu_exit_srcu\n")
 }
 
 // TestKilledContainerEnds checks that ModeAuto scans exactly where hooks could deadlock the kernel,
@@ -132,7 +131,8 @@ func TestKilledContainerEnds(t *testing.T) {
 	}{
 		{name: "no container", steps: stepChild},
 		{name: "PID 1", steps: stepContainer},
-		{name: "child with pins", steps: stepContainer + stepChild, pinned: true},
+		{name: "PID 1 with pins", steps: stepContainer, pinned: true},
+		{name: "child with pins", steps: stepContainer + stepChild, pinned: true, exposed: true},
 		{name: "child", steps: stepContainer + stepChild, exposed: true},
 		{name: "nested PID 1", steps: stepContainer + stepContainer, exposed: true},
 	} {
@@ -144,7 +144,7 @@ func TestKilledContainerEnds(t *testing.T) {
 			}
 			want := `^victim: fexit `
 			if test.exposed && canDeadlock {
-				want = `^victim: scan hooks can deadlock .*PID 1.*--capture-pins`
+				want = `^victim: scan hooks can deadlock .*PID 1.*host's PID namespace`
 			}
 			said := runVictim(t, victim)
 			if !regexp.MustCompile(want).MatchString(said) {
@@ -153,6 +153,36 @@ func TestKilledContainerEnds(t *testing.T) {
 			must(t, victim.Process.Kill())
 			awaitVictim(t, victim)
 		})
+	}
+}
+
+// TestScanInContainerDetachesNothing checks that a process which scans to protect the kernel does
+// not detach the pinned hooks of an earlier agent either, and that no later watch takes them over.
+func TestScanInContainerDetachesNothing(t *testing.T) {
+	need.Guest(t)
+	must(t, rlimit.RemoveMemlock())
+	pins := need.BPFFS(t)
+	h := openTestHost(t)
+	_, opened := newTestMap(t, h, 4, 4, 4)
+	must(t, startTestWatch(t, h, mapwatch.Options{Pins: pins}, opened).Close())
+
+	victim := victimCommand(stepContainer + stepChild)
+	victim.Env = append(victim.Env, containerMode+"="+string(mapwatch.ModeScan), containerPins+"="+pins)
+	said := runVictim(t, victim)
+	awaitVictim(t, victim)
+
+	version, err := features.LinuxVersionCode()
+	must(t, err)
+	mustStay := detachCanDeadlock(t) && version < capture.FileLinkSince
+	links, err := filepath.Glob(filepath.Join(pins, "*", capture.LinkFile("*")))
+	must(t, err)
+	warned := strings.Contains(said, "pinned hooks stay attached")
+	if stay := len(links) > 0; stay != mustStay || warned != mustStay {
+		t.Errorf("the hooks stay: %v, want %v: %s", stay, mustStay, said)
+	}
+	rings, err := filepath.Glob(filepath.Join(pins, "*", capture.MapFile(capture.CaptureMapRing)))
+	if err != nil || len(rings) > 0 {
+		t.Errorf("a later watch can read outdated records in %v: %v", rings, err)
 	}
 }
 

@@ -5,6 +5,11 @@ package capture
 import (
 	"strings"
 	"testing"
+
+	"github.com/cilium/ebpf/btf"
+
+	"github.com/mapgossip/mapgossip/mapwatch/internal/sys"
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 func TestFindExitLock(t *testing.T) {
@@ -18,6 +23,7 @@ func TestFindExitLock(t *testing.T) {
 		{"6.9", []string{ksymProgActive}, []string{wait, release}, lockAbsent},
 		{"6.1 with the fix for PID 1", []string{ksymProgActive, lock}, []string{wait, release}, lockHeldForChildren},
 		{"6.1 as released", []string{ksymProgActive, lock}, []string{wait}, lockHeldForAll},
+		{"6.1 with two types of the lock's name", []string{ksymProgActive, lock, lock}, []string{wait, release}, lockHeldForChildren},
 		{"5.10 without CONFIG_TASKS_RCU", nil, []string{release}, lockAbsent},
 		{"5.10 with CONFIG_TASKS_RCU", nil, []string{wait, release}, lockHeldForChildren},
 	} {
@@ -30,8 +36,8 @@ func TestFindExitLock(t *testing.T) {
 
 func TestDeadlockRisk(t *testing.T) {
 	const (
-		always = "runs in the host's PID namespace or has --capture-pins"
-		asPID1 = "is PID 1 of a container that is not nested, " + always
+		always = "runs in the host's PID namespace"
+		asPID1 = "is PID 1 of a container that is not nested, or " + always
 	)
 	for _, test := range []struct {
 		name     string
@@ -44,10 +50,6 @@ func TestDeadlockRisk(t *testing.T) {
 		{"PID 1 without the kernel's fix", exitFacts{lock: lockHeldForAll, depth: 1, isPID1: true}, always},
 		{"child", exitFacts{lock: lockHeldForChildren, depth: 1}, asPID1},
 		{"nested PID 1", exitFacts{lock: lockHeldForChildren, depth: 2, isPID1: true}, asPID1},
-		{"pins", exitFacts{lock: lockHeldForAll, depth: 2, pinned: true}, ""},
-		{"a worker detaches", exitFacts{lock: lockHeldForChildren, depth: 2, hasFileLinks: true, writesFileLink: true}, ""},
-		{"read-only pins", exitFacts{lock: lockHeldForChildren, depth: 1, hasFileLinks: true}, "may write to /sys/fs/bpf, " + asPID1},
-		{"no worker", exitFacts{lock: lockHeldForChildren, depth: 1, writesFileLink: true}, asPID1},
 	} {
 		var remedies string
 		err := test.facts.risk()
@@ -57,5 +59,27 @@ func TestDeadlockRisk(t *testing.T) {
 		if remedies != test.remedies {
 			t.Errorf("%s: got %q, want %q", test.name, remedies, test.remedies)
 		}
+	}
+}
+
+// A read that fails must not pass for depth 0, which is safe.
+func TestPIDNamespaceDepthReportsFailedRead(t *testing.T) {
+	need.BPF(t)
+	need.Kernel(t, 5, 10)
+	kernel, err := kernelTypes(sys.BTFCache())
+	if err != nil {
+		need.Skip(t, "needs the kernel's BTF")
+	}
+	if _, err := pidNamespaceDepth(kernel); err != nil {
+		t.Fatalf("with the kernel's own types: %v", err)
+	}
+	// A task begins with its flags, which are no address.
+	word := &btf.Int{Name: "long", Size: 8}
+	wrong := kernelOf(t,
+		&btf.Struct{Name: "task_struct", Size: 8, Members: []btf.Member{{Name: "thread_pid", Type: word}}},
+		&btf.Struct{Name: "pid", Size: 8, Members: []btf.Member{{Name: "level", Type: word}}})
+	depth, err := pidNamespaceDepth(wrong)
+	if err == nil || !strings.Contains(err.Error(), "refused to read") {
+		t.Errorf("with wrong types: depth %d, error %v", depth, err)
 	}
 }

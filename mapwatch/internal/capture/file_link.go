@@ -7,7 +7,6 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/features"
 	"github.com/cilium/ebpf/link"
 	"golang.org/x/sys/unix"
@@ -45,25 +44,6 @@ func fileLinkDirs() []string { return []string{"/sys/fs/bpf/mapgossip", "/sys/fs
 func hasFileLinks() bool {
 	version, err := features.LinuxVersionCode()
 	return err == nil && version >= fileLinkSince
-}
-
-// mayPinFileLinks reports whether holdByFile will find a directory for its pins. It pins a map
-// instead of a link, so it attaches nothing.
-func mayPinFileLinks() bool {
-	m, err := ebpf.NewMap(&ebpf.MapSpec{Type: ebpf.Array, KeySize: 4, ValueSize: 4, MaxEntries: 1})
-	if err != nil {
-		return false
-	}
-	defer m.Close()
-	for _, dir := range fileLinkDirs() {
-		path := filepath.Join(dir, fileLinkPrefix+rand.Text())
-		err := m.Pin(path)
-		if err == nil {
-			_ = os.Remove(path) // removeFileLinks cleans up if the removal fails.
-			return true
-		}
-	}
-	return false
 }
 
 // holdByFile turns l into a fileLink. It returns l itself before Linux 6.5, and

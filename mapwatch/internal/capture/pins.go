@@ -144,6 +144,14 @@ func (p *pins) remove(except string) error {
 	return nil
 }
 
+// invalidate makes each takeover of a set fail, by removing the pin of its ring. The hooks stay attached.
+func (p *pins) invalidate(set string) error {
+	if err := os.RemoveAll(p.path(set, mapFile(captureMapRing))); err != nil {
+		return fmt.Errorf("invalidate the pinned capture %s: %w", set, sys.ExplainPinError(err))
+	}
+	return nil
+}
+
 // setFormat is the version of a pinned capture's files and ledger. The programs are versioned by their hash
 // instead.
 const setFormat = 2

@@ -75,7 +75,7 @@ func (h *Host) WatchRecords(shape bpfmap.Shape, c *ebpf.Collection, options bpfm
 func (h *Host) watch(shapes []bpfmap.Shape, p *pins, options bpfmap.Options) (_ *Watch, whyScan string, _ error) {
 	switch options.Mode {
 	case bpfmap.ModeScan:
-		return fallBackToScan("capture mode scan was asked for", p)
+		return h.fallBackToScan("capture mode scan was asked for", p)
 	case bpfmap.ModeFexit, bpfmap.ModeFentry:
 		w, err := h.watchHooks(options.Mode, shapes, p, options)
 		var refused typesRefused
@@ -99,10 +99,10 @@ func (h *Host) watch(shapes []bpfmap.Shape, p *pins, options bpfmap.Options) (_ 
 		return nil, "", fexitErr
 	}
 	if risk, risky := errors.AsType[deadlockRisk](fexitErr); risky {
-		return fallBackToScan(risk.Error(), p)
+		return h.fallBackToScan(risk.Error(), p)
 	}
 	if errors.Is(fexitErr, bpfmap.ErrPermission) { // Both modes need the same privileges.
-		return fallBackToScan(fmt.Sprintf("capture by fexit and fentry: %v", fexitErr), p)
+		return h.fallBackToScan(fmt.Sprintf("capture by fexit and fentry: %v", fexitErr), p)
 	}
 	// fentry usually fails for the same reason as fexit, but some kernels have a bug that affects
 	// only fexit.
@@ -115,16 +115,16 @@ func (h *Host) watch(shapes []bpfmap.Shape, p *pins, options bpfmap.Options) (_ 
 		return w, "", nil
 	}
 	if fexitErr.Error() == fentryErr.Error() {
-		return fallBackToScan(fmt.Sprintf("capture by fexit and fentry: %v", fexitErr), p)
+		return h.fallBackToScan(fmt.Sprintf("capture by fexit and fentry: %v", fexitErr), p)
 	}
-	return fallBackToScan(fmt.Sprintf("capture by fexit: %v; by fentry: %v", fexitErr, fentryErr), p)
+	return h.fallBackToScan(fmt.Sprintf("capture by fexit: %v; by fentry: %v", fexitErr, fentryErr), p)
 }
 
-// fallBackToScan returns the results of Host.Watch for a caller that must scan. It removes pinned
+// fallBackToScan returns the results of Host.Watch for a caller that must scan. It ends pinned
 // captures, because nobody would read their records.
-func fallBackToScan(reason string, p *pins) (_ *Watch, whyScan string, _ error) {
+func (h *Host) fallBackToScan(reason string, p *pins) (_ *Watch, whyScan string, _ error) {
 	if p != nil {
-		if err := p.remove(""); err != nil {
+		if err := h.endCaptures(p); err != nil {
 			return nil, "", err
 		}
 		if err := p.Close(); err != nil {
@@ -135,6 +135,25 @@ func fallBackToScan(reason string, p *pins) (_ *Watch, whyScan string, _ error) 
 	return nil, reason, nil
 }
 
+// endCaptures removes the pinned captures. Where that can deadlock the kernel, it leaves their hooks
+// attached, and only keeps a later watch from taking their outdated records.
+func (h *Host) endCaptures(p *pins) error {
+	sets, err := p.sets()
+	if err != nil || len(sets) == 0 {
+		return err
+	}
+	if !unpinCanDeadlock(cmp.Or(h.KernelBTF, sys.BTFCache())) {
+		return p.remove("")
+	}
+	h.warn("pinned hooks stay attached, because detaching them in this container can deadlock the kernel; remove the directories capture_* on the host", "directory", p.dir)
+	for _, set := range sets {
+		if err := p.invalidate(set); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // watchHooks starts a watch in one mode. A map type that cannot be hooked is an error, unless the
 // caller asked for ModeAuto. Only ModeAuto refuses hooks that can deadlock the kernel.
 func (h *Host) watchHooks(mode bpfmap.Mode, shapes []bpfmap.Shape, p *pins, options bpfmap.Options) (*Watch, error) {
@@ -142,7 +161,7 @@ func (h *Host) watchHooks(mode bpfmap.Mode, shapes []bpfmap.Shape, p *pins, opti
 	if err != nil {
 		return nil, err
 	}
-	err = checkDeadlock(plan.kernel, p != nil)
+	err = checkDeadlock(plan.kernel)
 	if err != nil && options.Mode == bpfmap.ModeAuto {
 		return nil, err
 	}
