@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/finding"
@@ -36,6 +37,9 @@ type capturer struct {
 	mode      mapwatch.Mode // Config.Capture
 	pins      string        // Config.CapturePins
 	scanEvery time.Duration // Config.ScanInterval
+
+	pinsOptional bool        // Config.CapturePinsOptional
+	pinsUnusable atomic.Bool // pinsUnusable is set if the latest Watch does without the optional pins. Any goroutine may use it.
 
 	take     func(writes int, batches ...mapwatch.Batch) // replicator.takeBatches
 	reopened func(context.Context)                       // runs before the first record of another Watch
@@ -150,7 +154,7 @@ type capture struct {
 }
 
 // openWatch starts to capture the kernel maps of these bindings. It returns nil if there
-// are none.
+// are none. If optional pins cannot be used, the Watch does without them.
 func (cp *capturer) openWatch(maps []*binding) (mapwatch.Watch, error) {
 	if len(maps) == 0 {
 		return nil, nil
@@ -160,8 +164,17 @@ func (cp *capturer) openWatch(maps []*binding) (mapwatch.Watch, error) {
 		handles = append(handles, b.Kernel.Watched()...)
 	}
 	w, err := cp.kernel.Watch(handles, mapwatch.Options{Mode: cp.mode, Pins: cp.pins})
+	pinErr := err
+	doWithoutPins := pinErr != nil && cp.pinsOptional && cp.pins != ""
+	if doWithoutPins {
+		w, err = cp.kernel.Watch(handles, mapwatch.Options{Mode: cp.mode})
+	}
 	if err != nil {
 		return nil, fmt.Errorf("capture map changes: %w", err)
+	}
+	cp.pinsUnusable.Store(doWithoutPins)
+	if doWithoutPins && w.Mode() != mapwatch.ModeScan {
+		cp.log.Warn("the hooks are not pinned, so a write while the agent is down gets the time of the restart", "error", pinErr)
 	}
 	return w, nil
 }

@@ -14,7 +14,7 @@ var errSlowDetach = errors.New("the kernel is slow to detach them")
 // The kernel can take minutes to detach hooks, so wait blocks only until the deadline. A failure is
 // logged, because the member has left all the same.
 func (cp *capturer) unpin(board *finding.Board, deadline time.Time) (wait func()) {
-	if cp.pins == "" {
+	if cp.pins == "" || cp.pinsUnusable.Load() {
 		return func() {}
 	}
 	done := make(chan error, 1)

@@ -12,6 +12,7 @@ import (
 	"kernel.org/pub/linux/libs/security/libcap/cap"
 
 	"github.com/mapgossip/mapgossip/api"
+	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
 // unit is the systemd service that the deb and rpm packages install.
@@ -27,6 +28,32 @@ const unitTimeout = 3 * time.Second
 func awaitsDirectory(e api.Endpoint, dir string) bool {
 	_, err := os.Lstat(dir)
 	return e.Network == "unix" && filepath.Dir(e.Address) == dir && os.IsNotExist(err)
+}
+
+// removeUnusedPins removes the hooks that an earlier run has pinned in the unit's directory, if the
+// configuration now turns pins off or names another directory. It blocks until the pins are gone.
+// Failures are ignored: the directory may be unusable or belong to a running agent, and the first
+// Watch warns of the hooks that nobody reads.
+func removeUnusedPins(unitPins, configured string) {
+	if unitPins == "" || isSameFile(unitPins, configured) {
+		return
+	}
+	host, err := mapwatch.OpenHost()
+	if err != nil {
+		return
+	}
+	defer host.Close()
+	// A Watch by scan removes captures and no other files, and only if no other agent reads them.
+	w, err := host.Watch(nil, mapwatch.Options{Mode: mapwatch.ModeScan, Pins: unitPins})
+	if err == nil {
+		w.Close()
+	}
+}
+
+func isSameFile(a, b string) bool {
+	first, firstErr := os.Stat(a)
+	second, secondErr := os.Stat(b)
+	return firstErr == nil && secondErr == nil && os.SameFile(first, second)
 }
 
 // restrictToUnit drops the capabilities that the systemd unit does not grant, so that --check
