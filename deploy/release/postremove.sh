@@ -11,6 +11,14 @@ remove | 0)
 	rm -rf /sys/fs/bpf/mapgossip/capture_* /sys/fs/bpf/mapgossip/mapgossip_link_*
 	rmdir /sys/fs/bpf/mapgossip 2>/dev/null || true # not empty, or not there
 	;;
+upgrade | 1)
+	# After a downgrade to a unit that does not pin by default, no agent would read the pinned hooks.
+	unit=/usr/lib/systemd/system/mapgossip.service
+	if [ -e $unit ] && ! grep -qsE '^(Environment=CAPTURE_PINS_DIRECTORY=|capture-pins:|MAPGOSSIP_CAPTURE_PINS=.)' \
+		$unit /etc/mapgossip/agent.yaml /etc/mapgossip/mapgossip.env; then
+		rm -rf /sys/fs/bpf/mapgossip/capture_*
+	fi
+	;;
 purge)
 	rm -rf /var/lib/mapgossip /sys/fs/bpf/mapgossip/state_behind_*
 	;;

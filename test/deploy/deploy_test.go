@@ -72,6 +72,20 @@ func read(t *testing.T, name string) string {
 	return string(text)
 }
 
+// writerBelow returns a function that writes a file below a root directory.
+func writerBelow(t *testing.T, root string) func(name, text string, mode fs.FileMode) {
+	return func(name, text string, mode fs.FileMode) {
+		t.Helper()
+		name = filepath.Join(root, name)
+		if err := os.MkdirAll(filepath.Dir(name), 0o755); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(name, []byte(text), mode); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
 // setting returns the values of all NAME=VALUE lines with that name.
 func setting(text, name string) (values []string) {
 	for _, found := range regexp.MustCompile(`(?m)^`+regexp.QuoteMeta(name)+`=(.*)$`).FindAllStringSubmatch(text, -1) {

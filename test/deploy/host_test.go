@@ -6,7 +6,6 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
-	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -23,7 +22,10 @@ import (
 const (
 	hostKernel   = "6.12"
 	hostRelease  = "bookworm"
-	hostPackages = "systemd,systemd-sysv,kmod,procps,curl,bpftool,ca-certificates"
+	hostPackages = "systemd,systemd-sysv,kmod,procps,iproute2,curl,bpftool,ca-certificates"
+
+	// releaseWithoutKeys is 0.8.0, the last release that started without a key.
+	releaseWithoutKeys = "fb2b8d99"
 )
 
 // TestHost tests an emulated host as operators have it: Debian with systemd and
@@ -31,6 +33,7 @@ const (
 // everything to the unit and the container that can happen to them.
 func TestHost(t *testing.T) {
 	need.Root(t)
+	need.Commit(t, releaseWithoutKeys)
 	dir := t.TempDir()
 	kernel, err := kernels.Fetch(t.Context(), hostKernel, "amd64", os.Stderr)
 	if err != nil {
@@ -54,8 +57,11 @@ func TestHost(t *testing.T) {
 		put("root/"+name, script, 0o755)
 	}
 	files := filepath.Join(dir, "release")
+	releaseCommit(t, root, releaseWithoutKeys, files)
+	shell(t, "sh", "-c", "mv $1/*_amd64.deb $2/older.deb", "sh", files, home)
 	release(t, root, files)
 	shell(t, "sh", "-c", "mv $1/*_amd64.deb $2/mapgossip.deb && mv $1/*_oci.tar $2/image.tar", "sh", files, home)
+	shell(t, "install", append([]string{"-t", home}, kernel.Modules...)...)
 	put("etc/hostname", "host\n", 0o644)
 	put("etc/systemd/system/test.service", "[Unit]\nAfter=multi-user.target\n[Service]\nEnvironment=HOME=/root\nExecStart=/root/host.sh\n", 0o644)
 	if err := os.MkdirAll(filepath.Join(debian, "etc/systemd/system/multi-user.target.wants"), 0o755); err != nil {
@@ -108,20 +114,6 @@ func TestHost(t *testing.T) {
 	if last := lines[len(lines)-1]; err != nil || last != "done" || ok != steps {
 		said, _ := os.ReadFile(console)
 		t.Errorf("%d of %d steps, the last line is %q; the machine: %v %s\n%s", ok, steps, last, err, out, said)
-	}
-}
-
-// writerBelow returns a function that writes a file below a root directory.
-func writerBelow(t *testing.T, root string) func(name, text string, mode fs.FileMode) {
-	return func(name, text string, mode fs.FileMode) {
-		t.Helper()
-		name = filepath.Join(root, name)
-		if err := os.MkdirAll(filepath.Dir(name), 0o755); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(name, []byte(text), mode); err != nil {
-			t.Fatal(err)
-		}
 	}
 }
 

@@ -15,6 +15,11 @@ import (
 // release' does.
 func release(t *testing.T, repository, target string, env ...string) {
 	t.Helper()
+	releaseCommit(t, repository, "HEAD", target, env...)
+}
+
+func releaseCommit(t *testing.T, repository, commit, target string, env ...string) {
+	t.Helper()
 	program := filepath.Join(t.TempDir(), "release")
 	if err := lab.BuildIn(t.Context(), filepath.Join(root, "deploy/release"), program, "."); err != nil {
 		t.Fatal(err)
@@ -23,7 +28,7 @@ func release(t *testing.T, repository, target string, env ...string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	command := exec.Command(program, repository, "HEAD", target)
+	command := exec.Command(program, repository, commit, target)
 	command.Dir = filepath.Join(root, "deploy/release")
 	command.Env = append(os.Environ(), env...)
 	if out, err := command.CombinedOutput(); err != nil {

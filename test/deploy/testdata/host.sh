@@ -74,8 +74,6 @@ kill -STOP "$(unit MainPID)"
 expect 'hung, the watchdog starts it again' '^yes$' restarted_since "$restarts"
 expect 'and what it did is in the journal' '^goroutine ' said
 
-setting capture-pins /sys/fs/bpf/mapgossip
-systemctl restart mapgossip
 expect 'captures are pinned' 'capture_' ls /sys/fs/bpf/mapgossip
 expect 'and all is in sync once more' 'in sync, with 1 other member$' unit StatusText
 systemctl stop mapgossip
@@ -98,7 +96,7 @@ expect 'with the drop-in of docs/reference/resources.md, all threads have real-t
 write flows 77
 expect 'and a write is captured' '^4d000000 ' mapgossip dump flows
 
-sed -i /^capture-pins:/d /etc/mapgossip/agent.yaml # captures that are pinned go on without
+setting capture-pins '""' # An agent could take pinned hooks over without CAP_PERFMON.
 only_capabilities CAP_BPF
 systemctl restart mapgossip
 expect 'without CAP_PERFMON it scans, and says why' 'capture by scan.*lacks CAP_PERFMON' said

@@ -39,6 +39,7 @@ systemctl start mapgossip
 bpftool map update pinned /sys/fs/bpf/flows key 1 0 0 0 value 1 0 0 0 0 0 0 0
 expect 'the agent of the unit captures a write' '^01000000 ' mapgossip dump flows
 expect 'by the hooks' 'capture +fexit' mapgossip status
+expect 'which are pinned' '^capture_' ls /sys/fs/bpf/mapgossip
 
 expect 'a denied map names SELinux' 'flows.*SELinux denies that to the domain no_bpf_t' as no_bpf_t "${check[@]}"
 expect 'so does a map by its name' 'SELinux denies that to the domain no_bpf_t' as no_bpf_t "${check[@]}" --map other=name:flows
