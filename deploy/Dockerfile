@@ -22,6 +22,7 @@ EXPOSE 7946/tcp 7946/udp 7948/tcp
 #     --mount type=bind,source=/etc/mapgossip,target=/etc/mapgossip \
 #     --mount type=bind,source=/var/lib/mapgossip,target=/var/lib/mapgossip \
 #     mapgossip agent --config /etc/mapgossip/agent.yaml
+# The agent needs /etc/mapgossip/keyring, and the volume keeps its state for the next container.
 # Docker before 23 and Podman before 5.2 refuse bpf(2) to CAP_BPF: only there, add
 # --security-opt seccomp=unconfined.
 USER 0:0
