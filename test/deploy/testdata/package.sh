@@ -61,6 +61,7 @@ entry=$(version_of_entry) files=$(sha256sum /etc/mapgossip/*)
 systemctl stop mapgossip
 expect 'the hooks outlive a stop' '^1 pinned, [1-9]' hooks
 write_8 flows 1
+mapgossip scan flows --http unix:/run/peer.sock >/dev/null # No scan then dates the next write before the last one.
 write_8 peer 2
 expect 'the other member has a later write' '^08000000 .*0200000000000000' mapgossip dump flows --http unix:/run/peer.sock
 systemctl start mapgossip
