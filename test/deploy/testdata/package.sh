@@ -161,4 +161,5 @@ systemctl stop peer
 drop_in
 dpkg -P mapgossip >/dev/null
 ip netns delete peer
+hash -r # host.sh installs the program at another path.
 journalctl --quiet --rotate --vacuum-time=1s # The steps of host.sh must not find these lines.
