@@ -47,7 +47,7 @@ expect 'so do denied hooks' 'SELinux denies that to the domain no_programs_t' as
 expect 'so does a map that may only be read' 'cannot write to .*flows: SELinux denies that to the domain read_maps_t' as read_maps_t "${check[@]}" --capture scan
 expect 'so does the state directory' 'SELinux denies that to the domain no_state_t' as no_state_t timeout 60 "${check[@]:0:2}" "${check[@]:3}" --capture scan --state-dir /var/lib/other
 expect "so does the agent's socket" 'SELinux denies that to the domain keepalived_t' as keepalived_t mapgossip status --self
-expect 'a file mode is not blamed on SELinux' 'chmod or chown' setpriv --reuid 1000 --regid 1000 --clear-groups "${check[@]}"
+expect 'a file mode is not blamed on SELinux' 'chmod or chown' env HOME=/tmp setpriv --reuid 1000 --regid 1000 --clear-groups "${check[@]}"
 expect 'nor is that of the socket' 'the socket is for its owner' setpriv --reuid 1000 --regid 1000 --clear-groups mapgossip status --self
 
 expect 'the agent is on standby' '^standby$' role
