@@ -99,7 +99,8 @@ metrics: :7948
 # Where versions and deletes survive a restart.
 state-dir: /var/lib/mapgossip
 
-# Keeps capture going while the agent is down, so that an upgrade loses nothing. Default: off.
+# Keeps capture going while the agent is down, so that an upgrade loses nothing. "" turns it off.
+# Default: this directory under the systemd unit, if it is usable; off elsewhere.
 #capture-pins: /sys/fs/bpf/mapgossip
 
 # Runs when members join, leave, are lost or back, and when this host becomes fit or unfit to

@@ -39,7 +39,7 @@ func (n *Node) assemble(here, elsewhere option.Set, hlc *crdt.Clock, random *ran
 	former := &formerMaps{clock: n.clock, maps: n.maps, boot: n.kernel.Boot, self: c.Node, keep: c.ForgetAfter, byName: make(map[string]*formerMap)}
 	n.disk = &stateDir{loop: n.loop, log: n.log, board: n.board, clock: n.clock, maps: n.maps, former: former, view: view, boot: n.kernel.Boot, self: c.Node}
 	n.capture = &capturer{loop: n.loop, log: n.log, clock: n.clock, maps: n.maps, kernel: n.kernel,
-		mode: c.Capture, pins: c.CapturePins, scanEvery: c.ScanInterval}
+		mode: c.Capture, pins: c.CapturePins, pinsOptional: c.CapturePinsOptional, scanEvery: c.ScanInterval}
 	n.scanner = detect.NewScanner(n.featureHost(), n.on, detect.Config{
 		Capture: n.capture, FixedInterval: c.ScanInterval != 0, MaxClockSkew: DefaultMaxClockSkew, Time: c.Now, SyncClocks: n.clock.read, SaveState: n.disk.writeMeta})
 	n.patterns = &matcher{log: n.log, clock: n.clock, maps: n.maps, kernel: n.kernel, opener: opener, self: c.Node, forgetAfter: c.ForgetAfter}

@@ -1,7 +1,9 @@
 package node_test
 
 import (
+	"errors"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"strings"
 	"sync"
@@ -13,6 +15,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/node/state/fakefs"
 	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 	"github.com/mapgossip/mapgossip/test/seed"
@@ -300,4 +303,45 @@ func killWithPins(t *testing.T, s uint64) {
 			}
 		}
 	}
+}
+
+// TestOptionalPins checks that a Node which cannot use its pins fails, unless they are optional. It
+// then has hooks all the same, and does not claim at Retire that hooks are left.
+func TestOptionalPins(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
+		a, b := r.Add(), r.PrepareHost(1)
+		m, err := b.Kernel.Open(b.Config.Maps[0].Target)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer m.Close()
+		other, err := b.Kernel.Watch([]mapwatch.Map{m}, mapwatch.Options{Pins: rigCapture})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer other.Close()
+
+		strict, _, _ := r.Prepare(2, mapwatch.Shape{})
+		strict.Kernel, strict.CapturePins, strict.StateFS = b.Kernel, rigCapture, fakefs.New().Mount()
+		if _, err := node.New(strict); !errors.Is(err, mapwatch.ErrInUse) {
+			t.Errorf("with pins that were asked for: %v, want ErrInUse", err)
+		}
+
+		var log strings.Builder
+		b.Config.Logger = slog.New(slog.NewTextHandler(&log, nil))
+		b.Config.CapturePins = rigCapture
+		b.Config.CapturePinsOptional = true
+		b.Up()
+		nodetest.Pass(5 * time.Second)
+		b.Write(t, 1, 1)
+		nodetest.Pass(time.Second)
+		wantValueAt(t, a, 1, 1)
+		b.Retire()
+		b.Down(false)
+		said := log.String()
+		if !strings.Contains(said, "capture by fexit") || !strings.Contains(said, "hooks are not pinned") || strings.Contains(said, "pinned hooks may still") {
+			t.Errorf("the log is wrong:\n%s", said)
+		}
+	})
 }

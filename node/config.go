@@ -55,6 +55,9 @@ type Config struct {
 	StateDir    string // a directory for what must survive a restart; New demands it, or StateFS
 	CapturePins string // a directory of a bpffs in which capture goes on while the Node is down; empty: it ends with the Node
 
+	// CapturePinsOptional lets the Node capture without pins if it cannot use CapturePins. Otherwise New fails.
+	CapturePinsOptional bool
+
 	Logger *slog.Logger // nil: log nothing. The event loop logs, so the handler must not block
 
 	// KeepKeyring writes the keys to the place that Keyring came from, so that the next

@@ -12,7 +12,7 @@ import (
 
 // newExports are the names that programs can reach besides those of testdata/api.txt. The next
 // release freezes each of them, even a method of an internal type that an offered signature leads to.
-var newExports = []string{"api.Config.Insecure", "node.Config.Insecure", "node.LoadOptions.Delete", "option.MapOptions.Convert", "option.MapOptions.Loader", "status.FirstRead.Guessed", "status.FirstRead.GuessedExample", "status.MapStatus.Lateness", "status.MapStatus.ProgramGone"}
+var newExports = []string{"api.Config.Insecure", "node.Config.CapturePinsOptional", "node.Config.Insecure", "node.LoadOptions.Delete", "option.MapOptions.Convert", "option.MapOptions.Loader", "status.FirstRead.Guessed", "status.FirstRead.GuessedExample", "status.MapStatus.Lateness", "status.MapStatus.ProgramGone"}
 
 // TestExports: programs can reach and import only the released names and newExports.
 func TestExports(t *testing.T) {

@@ -68,6 +68,7 @@ func Run(ctx context.Context, o config.Options, source *config.Source, stdout, s
 		return check(ctx, o, capabilities, source.Warnings(), stdout)
 	}
 	checkOperators(early, o)
+	removeUnusedPins(source.UnitPins(), o.Config.CapturePins)
 	ctx, leave := context.WithCancel(ctx)
 	defer leave()
 	go node.LimitGarbage(ctx) // Restoring the state in node.New makes garbage, too.

@@ -149,7 +149,7 @@ func resolveAlias(n *yaml.Node) *yaml.Node {
 // scalar returns a single YAML value as written, so that 1e3 and yes stay strings. For a list, a mapping or
 // a missing value, it records a fault and returns false.
 func (f *File) scalar(name string, line int, value *yaml.Node) (string, bool) {
-	canBeOff := name == "http" || name == "metrics"
+	canBeOff := name == "http" || name == "metrics" || name == "capture-pins"
 	switch {
 	case value.Kind == yaml.SequenceNode:
 		f.fault(line, "%s: want one value, not a list", name)

@@ -285,10 +285,14 @@ state-dir: /var/lib/mapgossip`,
 		},
 		{
 			name: "capture-pins", value: "DIR", rare: true,
-			path: true, text: &config.CapturePins, show: func(c *api.Config) { c.CapturePins = config.CapturePins },
+			path: true, read: func(c *Source, s setting) { c.readCapturePins(s.name, config) },
+			show: func(c *api.Config) { c.CapturePins = config.CapturePins },
 			help: `a directory of a bpffs in which the capture programs and their ring stay while the agent is
-down, so that an upgrade loses no change; 'rm -r DIR/capture_*' ends that. (default: none)`,
-			example: `# Keeps capture going while the agent is down, so that an upgrade loses nothing. Default: off.
+down, so that an upgrade loses no change; 'rm -r DIR/capture_*' ends that. (default: none;
+under the systemd unit /sys/fs/bpf/mapgossip, if usable. An empty value, also of the
+variable, turns that default off.)`,
+			example: `# Keeps capture going while the agent is down, so that an upgrade loses nothing. "" turns it off.
+# Default: this directory under the systemd unit, if it is usable; off elsewhere.
 #capture-pins: /sys/fs/bpf/mapgossip`,
 		},
 		{
