@@ -126,7 +126,7 @@ func TestStalledServiceManager(t *testing.T) {
 	p := startAgentIn(t, []string{"NOTIFY_SOCKET=" + path}, "a", "--map", standbyMap(t),
 		"--on-event", writeFile(t, "#!/bin/sh\nexit 1\n", 0o700))
 	p.WaitLog(t, "event=fit") // READY follows the status that caused this event, at the latest.
-	p.hangUp(t, "SIGHUP changes nothing")
+	p.hangUp(t, "configuration reloaded")
 	p.takesOverAndStops(t)
 }
 

@@ -104,7 +104,7 @@ func TestCommandsOfOlderAgent(t *testing.T) {
 		{"diff flows b", `(?m)^equal`},
 		{"scan flows", `(?m)^flows: 2 elements`},
 		{"sync", `(?m)in sync`},
-		{"keys", `encryption is off`}, // says that agent
+		{"keys", `(?m)^b +[0-9a-f]{16} `},
 		{"leave", `leaves the cluster`},
 	} {
 		poll.Eventually(t, patience, test.args, func() error { // members may have yet to exchange the last write
