@@ -122,7 +122,7 @@ func (l *lab) edit(t *testing.T, want string) {
 		t.Fatal(err)
 	}
 	edited := regexp.MustCompile(`(?m)^#join:.*`).ReplaceAllString(string(suggested), "join: [192.0.2.1, 192.0.2.2]")
-	edited = strings.NewReplacer("#keyring:", "keyring:", "#state-dir:", "state-dir:", ": 2h", ": 5m").Replace(edited)
+	edited = strings.ReplaceAll(edited, ": 2h", ": 5m")
 	if !slices.Equal(settings(edited), settings(want)) {
 		t.Fatalf("the page shows\n%s\nbut the edited output of suggest is\n%s", want, edited)
 	}
