@@ -19,6 +19,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/node/state"
 	"github.com/mapgossip/mapgossip/test/nodetest"
@@ -27,7 +28,8 @@ import (
 // releasedStates holds a state directory for each way in which a released agent leaves one. The directories differ in the commits
 // whose agents used them in turn, and in how the last agent ended. In each, dump.ndjson is that agent's last output of "dump
 // --tombstones -o json". When you change what is stored, add a directory that the last release wrote, and never remove one.
-// testdata/write-state.sh wrote those of 7e80a18 and later.
+// testdata/write-state.sh wrote those of 7e80a18 and later. Since fb2b8d9, it adds dumps in the other formats, and retired.ndjson,
+// which is the last dump of a map that was then taken out of the configuration.
 const releasedStates = "testdata/state"
 
 // rebooted is a kernel that reports another boot ID.
@@ -76,10 +78,12 @@ func openReleased(t *testing.T, name string, dump []node.Entry, prepare func(*no
 			for inKernel[name] == nil || savedIDs[inKernel[name].Shape().ID] {
 				inKernel[name] = kernel.AddMap(mapwatch.Shape{Target: target, Type: m.Type, KeyBytes: m.KeyBytes, ValueBytes: m.ValueBytes})
 			}
-			c.Maps = append(c.Maps, node.MapConfig{Name: name, Target: target, MapOptions: node.MapOptions{Fields: m.Configured, Types: m.Types}})
-		}
-		if prepare != nil {
-			prepare(&c, kernel, inKernel)
+			options := node.MapOptions{Fields: m.Configured, Types: m.Types}
+			if name == "tenants" {
+				options.Convert = "on"
+				setStruct(inKernel[name], grownStruct)
+			}
+			c.Maps = append(c.Maps, node.MapConfig{Name: name, Target: target, MapOptions: options})
 		}
 		later := time.Until(time.Unix(0, newest).Add(time.Minute))
 		c.Now = func() time.Time { return time.Now().Add(later) }
@@ -89,10 +93,18 @@ func openReleased(t *testing.T, name string, dump []node.Entry, prepare func(*no
 				return node.HostFacts{Monotonic: c.Now().Sub(time.Unix(0, meta.Host.Booted)), Interfaces: map[string]int{"lo": 1}}, nil
 			}
 		}
+		if prepare != nil {
+			prepare(&c, kernel, inKernel)
+		}
 		n := r.Start(c, kernel, nil)
 		nodetest.Pass(10 * time.Second)
 		check(t, n, inKernel, log.String())
 	})
+}
+
+// setStruct gives a map an integer key, and a value with these members of 8 bytes.
+func setStruct(m *fake.Map, members string) {
+	m.SetLayouts(layout.Layout{Kind: layout.Int, Bytes: 4}, wideStruct(strings.Fields(members)...))
 }
 
 // metaOf reads the metadata of a state directory. It fails if today's agent would ignore any part.
@@ -116,20 +128,44 @@ func metaOf(t *testing.T, dir string) (kept node.StateMeta) {
 }
 
 // releasedDump returns what the agent that wrote a directory said of its entries.
-func releasedDump(t *testing.T, name string) (dump []node.Entry) {
+func releasedDump(t *testing.T, name string) []node.Entry {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join(releasedStates, name, "dump.ndjson"))
+	return parseDump(t, releasedFile(t, name, "dump.ndjson"))
+}
+
+// releasedFile returns the text of a file in a directory of releasedStates.
+func releasedFile(t *testing.T, name, file string) string {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join(releasedStates, name, file))
 	if err != nil {
 		t.Fatal(err)
 	}
-	for line := range bytes.Lines(text) {
+	return string(text)
+}
+
+func parseDump(t *testing.T, text string) (dump []node.Entry) {
+	t.Helper()
+	for line := range strings.Lines(text) {
 		var e node.Entry
-		if err := json.Unmarshal(line, &e); err != nil {
+		if err := json.Unmarshal([]byte(line), &e); err != nil {
 			t.Fatal(err)
 		}
 		dump = append(dump, e)
 	}
 	return dump
+}
+
+// releasedNames returns the names of the directories in releasedStates.
+func releasedNames(t *testing.T) (names []string) {
+	t.Helper()
+	dirs, err := os.ReadDir(releasedStates)
+	if err != nil || len(dirs) < 18 {
+		t.Fatalf("%d directories in %s (%v)", len(dirs), releasedStates, err)
+	}
+	for _, dir := range dirs {
+		names = append(names, dir.Name())
+	}
+	return names
 }
 
 // versionOf formats everything that identifies the entry in one line of a dump.
@@ -143,43 +179,59 @@ func versionOf(e node.Entry) string {
 // TestReleasedStates checks that what a released agent stored opens whole, with all versions and deletes, and fills the maps of a
 // new kernel.
 func TestReleasedStates(t *testing.T) {
-	dirs, err := os.ReadDir(releasedStates)
-	if err != nil || len(dirs) < 16 {
-		t.Fatalf("%d directories in %s (%v)", len(dirs), releasedStates, err)
-	}
-	for _, dir := range dirs {
-		t.Run(dir.Name(), func(t *testing.T) {
-			dump := releasedDump(t, dir.Name())
-			want, content := make(map[string]string), make(map[string]string)
-			for _, e := range dump {
-				want[e.Map+" "+e.Key] = versionOf(e)
-				if !e.Deleted {
-					content[e.Map+" "+e.Key] = e.Value
-				}
-			}
-			openReleased(t, dir.Name(), dump, nil, func(t *testing.T, n *nodetest.Member, kernel map[string]*fake.Map, log string) {
-				got, filled := make(map[string]string), make(map[string]string)
-				for name, m := range kernel {
-					if err := n.Entries(t.Context(), name, true, func(entries []node.Entry) error {
-						for _, e := range entries {
-							got[name+" "+e.Key] = versionOf(e)
-						}
-						return nil
-					}); err != nil {
-						t.Error(err)
-					}
-					for key, value := range m.Content() {
-						filled[fmt.Sprintf("%s %x", name, key)] = fmt.Sprintf("%x", value)
-					}
-				}
-				for _, d := range append(differences(got, want), differences(filled, content)...) {
-					t.Error(d)
-				}
+	for _, name := range releasedNames(t) {
+		t.Run(name, func(t *testing.T) {
+			dump := releasedDump(t, name)
+			openReleased(t, name, dump, nil, func(t *testing.T, n *nodetest.Member, kernel map[string]*fake.Map, log string) {
+				wantDump(t, n, kernel, dump)
 				if t.Failed() {
 					t.Log(log)
 				}
 			})
 		})
+	}
+}
+
+// wantDump checks that these maps have exactly the entries of a dump, with their versions, in the store and in the kernel.
+func wantDump(t *testing.T, n *nodetest.Member, kernel map[string]*fake.Map, dump []node.Entry) {
+	t.Helper()
+	got, want := make(map[string]string), make(map[string]string)
+	for _, e := range dump {
+		want[e.Map+" "+e.Key] = versionOf(e)
+	}
+	for name := range kernel {
+		err := n.Entries(t.Context(), name, true, func(entries []node.Entry) error {
+			for _, e := range entries {
+				got[name+" "+e.Key] = versionOf(e)
+			}
+			return nil
+		})
+		if err != nil {
+			t.Error(err)
+		}
+	}
+	for _, d := range differences(got, want) {
+		t.Error("the entry", d)
+	}
+	wantElements(t, kernel, dump)
+}
+
+// wantElements checks that these kernel maps have exactly the keys and values of a dump.
+func wantElements(t *testing.T, kernel map[string]*fake.Map, dump []node.Entry) {
+	t.Helper()
+	got, want := make(map[string]string), make(map[string]string)
+	for _, e := range dump {
+		if !e.Deleted {
+			want[e.Map+" "+e.Key] = e.Value
+		}
+	}
+	for name, m := range kernel {
+		for key, value := range m.Content() {
+			got[fmt.Sprintf("%s %x", name, key)] = fmt.Sprintf("%x", value)
+		}
+	}
+	for _, d := range differences(got, want) {
+		t.Error("the element", d)
 	}
 }
 
@@ -198,7 +250,8 @@ func differences(got, want map[string]string) (all []string) {
 // each map's role, the ports in use and the missing member.
 func TestReleasedRolesAndPorts(t *testing.T) {
 	for name, inUse := range map[string]int{"7e80a18-killed": 2, "7e80a18-stopped": 3, "54675af-killed": 2, "54675af-stopped": 3,
-		"8827b2b-killed": 2, "8827b2b-stopped": 3, "77fac33-killed": 2, "77fac33-stopped": 3, "f440f12-killed": 2, "f440f12-stopped": 3} {
+		"8827b2b-killed": 2, "8827b2b-stopped": 3, "77fac33-killed": 2, "77fac33-stopped": 3, "f440f12-killed": 2, "f440f12-stopped": 3,
+		"fb2b8d9-killed": 2, "fb2b8d9-stopped": 3} {
 		t.Run(name, func(t *testing.T) {
 			var ports *fake.Map
 			var want [][]byte
@@ -251,7 +304,8 @@ func TestReleasedRolesAndPorts(t *testing.T) {
 // TestReleasedCounts checks that a counter continues from the sum that a release stored. The sum is neither lost nor added twice.
 func TestReleasedCounts(t *testing.T) {
 	for name, stored := range map[string]uint64{"7e80a18-killed": 11, "7e80a18-stopped": 16, "54675af-killed": 11, "54675af-stopped": 16,
-		"8827b2b-killed": 11, "8827b2b-stopped": 16, "77fac33-killed": 11, "77fac33-stopped": 16, "f440f12-killed": 11, "f440f12-stopped": 16} {
+		"8827b2b-killed": 11, "8827b2b-stopped": 16, "77fac33-killed": 11, "77fac33-stopped": 16, "f440f12-killed": 11, "f440f12-stopped": 16,
+		"fb2b8d9-killed": 11, "fb2b8d9-stopped": 16} {
 		t.Run(name, func(t *testing.T) {
 			openReleased(t, name, releasedDump(t, name), nil, func(t *testing.T, n *nodetest.Member, kernel map[string]*fake.Map, log string) {
 				const more = 4
@@ -283,6 +337,8 @@ func TestReleasedResets(t *testing.T) {
 	for name, stored := range map[string]map[string]uint64{
 		"f440f12-killed":  {byProgram: 2 + 5 + 3, byOperator: 20 + 3},
 		"f440f12-stopped": {byProgram: 2 + 5 + 3 + 2, byOperator: 4 + 1},
+		"fb2b8d9-killed":  {byProgram: 2 + 5 + 3, byOperator: 20 + 3},
+		"fb2b8d9-stopped": {byProgram: 2 + 5 + 3 + 2, byOperator: 4 + 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			openReleased(t, name, releasedDump(t, name), nil, func(t *testing.T, n *nodetest.Member, kernel map[string]*fake.Map, log string) {
@@ -314,6 +370,119 @@ func TestReleasedResets(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+// wantCounter checks the counter with which a value begins, in the entry and in the element.
+func wantCounter(t *testing.T, when string, n *nodetest.Member, mapName, key string, sum uint64) {
+	t.Helper()
+	entry, err := n.Entry(t.Context(), mapName, []byte(key))
+	if err != nil || entry.Kernel == nil {
+		t.Fatalf("%s, key %x of map %s has no element: %v", when, key, mapName, err)
+	}
+	want := fmt.Sprintf("%x", binary.LittleEndian.AppendUint64(nil, sum))
+	if !strings.HasPrefix(entry.Value, want) || !strings.HasPrefix(entry.Kernel.Value, want) {
+		t.Errorf("%s, key %x of map %s has the entry %s and the element %s, want the counter %s", when, key, mapName, entry.Value, entry.Kernel.Value, want)
+	}
+}
+
+// wantCountsOn checks that the counter with which a value begins has a sum, and that a program's addition adds to it.
+func wantCountsOn(t *testing.T, n *nodetest.Member, mapName string, m *fake.Map, key string, sum uint64) {
+	t.Helper()
+	const more = 4
+	wantCounter(t, "at first", n, mapName, key, sum)
+	if err := m.Add([]byte(key), 0, 8, more, 0); err != nil {
+		t.Fatal(err)
+	}
+	nodetest.Pass(10 * time.Second)
+	wantCounter(t, "after an addition", n, mapName, key, sum+more)
+}
+
+// TestReleasedLRUCounts checks that a 'count up' counter in an LRU map continues from the sum that a release stored. A lower number
+// there looks like an eviction, so the sum returns.
+func TestReleasedLRUCounts(t *testing.T) {
+	const key = "\x10\x01\x00\x00"
+	for name, stored := range map[string]uint64{"fb2b8d9-killed": 40 + 4, "fb2b8d9-stopped": 40 + 4 + 2} {
+		t.Run(name, func(t *testing.T) {
+			openReleased(t, name, releasedDump(t, name), nil, func(t *testing.T, n *nodetest.Member, kernel map[string]*fake.Map, _ string) {
+				recent := kernel["recent"]
+				wantCountsOn(t, n, "recent", recent, key, stored)
+				sum := binary.LittleEndian.Uint64([]byte(recent.Content()[key]))
+				if err := recent.Write([]byte(key), make([]byte, 8), 0); err != nil {
+					t.Fatal(err)
+				}
+				nodetest.Pass(10 * time.Second)
+				wantCounter(t, "after a lower number", n, "recent", key, sum)
+			})
+		})
+	}
+}
+
+// TestReleasedConversion checks that the types and entries that a release stored after a conversion suffice for the next one. The
+// release was killed in the middle of a roll-out, or stopped after it.
+func TestReleasedConversion(t *testing.T) {
+	const key = "\x01\x00\x00\x00"
+	for name, hits := range map[string]uint64{"fb2b8d9-killed": 50 + 5, "fb2b8d9-stopped": 50 + 5 + 1} {
+		t.Run(name, func(t *testing.T) {
+			dump := releasedDump(t, name)
+			converted := entriesOfMap(dump, "tenants")
+			for i, e := range converted {
+				if !e.Deleted { // The map had the members hits, port and tenant.
+					converted[i].Value = e.Value[:16] + e.Value[32:] + "0000000000000000" + e.Value[16:32]
+				}
+			}
+			var tenants *fake.Map
+			openReleased(t, name, dump, func(_ *node.Config, kernel *fake.Kernel, inKernel map[string]*fake.Map) {
+				tenants = kernel.AddMap(mapwatch.Shape{Target: inKernel["tenants"].Shape().Target, KeyBytes: 4, ValueBytes: 32})
+				setStruct(tenants, "hits tenant zone port")
+			}, func(t *testing.T, n *nodetest.Member, _ map[string]*fake.Map, log string) {
+				wantDump(t, n, map[string]*fake.Map{"tenants": tenants}, converted)
+				wantCountsOn(t, n, "tenants", tenants, key, hits)
+				if t.Failed() {
+					t.Log(log)
+				}
+			})
+		})
+	}
+}
+
+func entriesOfMap(dump []node.Entry, mapName string) []node.Entry {
+	return slices.DeleteFunc(slices.Clone(dump), func(e node.Entry) bool { return e.Map != mapName })
+}
+
+// TestReleasedFormerMap checks that a map which a release has taken out gets its entries and sums back, whether it returns at the
+// start or by a reload. A loader has filled its new kernel map with zeros, also for a key that the cluster has deleted.
+func TestReleasedFormerMap(t *testing.T) {
+	const counted, plain, deleted = "\x10\x01\x00\x00", "\x10\x02\x00\x00", "\x10\x03\x00\x00"
+	returning := node.MapConfig{Name: "retired", Target: "/sys/fs/bpf/retired", MapOptions: node.MapOptions{Fields: "value[0:8]: count up"}}
+	putBack := func(c *node.Config) { c.Maps = append(c.Maps, returning) }
+	for _, name := range []string{"fb2b8d9-killed", "fb2b8d9-stopped"} {
+		for _, by := range []string{"start", "reload"} {
+			t.Run(name+"/"+by, func(t *testing.T) {
+				var retired *fake.Map
+				openReleased(t, name, releasedDump(t, name), func(c *node.Config, kernel *fake.Kernel, _ map[string]*fake.Map) {
+					retired = kernel.AddMap(mapwatch.Shape{Target: returning.Target, KeyBytes: 4, ValueBytes: 16})
+					for _, key := range []string{counted, plain, deleted} {
+						if err := retired.Write([]byte(key), make([]byte, 16), 0); err != nil {
+							t.Fatal(err)
+						}
+					}
+					if by == "start" {
+						putBack(c)
+					}
+				}, func(t *testing.T, n *nodetest.Member, _ map[string]*fake.Map, log string) {
+					if by == "reload" {
+						n.Reconfigure(t, putBack)
+						nodetest.Pass(10 * time.Second)
+					}
+					wantDump(t, n, map[string]*fake.Map{"retired": retired}, parseDump(t, releasedFile(t, name, "retired.ndjson")))
+					wantCountsOn(t, n, "retired", retired, counted, 60+6)
+					if t.Failed() {
+						t.Log(log)
+					}
+				})
+			})
+		}
 	}
 }
 
