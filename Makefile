@@ -77,7 +77,7 @@ release: ## COMMIT=HEAD: dist/ with programs, .deb and .rpm, an image, the chart
 demo: ## three hosts with kernel hooks keep one map the same, before your eyes
 	@$(GO) run ./test/cmd/demo
 
-# Except for test/sim, the packages below test/ run emulators, earlier releases or thousands of stories, so they belong to the gate.
+# Except for test/sim, the packages below test/ run emulators, the last release or thousands of stories, so they belong to the gate.
 # More packages run at a time than there are cores, because many tests wait for processes.
 test: ## the quick tests, which need only Go; as root, also those with real maps and agents
 ifdef WITH_HOOKS

@@ -25,8 +25,8 @@ soak-sockets:
 soak-simulation: # Row members of the benchmark runs TestSimulation with 100 members.
 	MAPGOSSIP_EXHAUSTIVE=1 $(GOTEST) -skip '^TestSimulation$$' ./node/... ./internal/ports/... ./internal/hostmap/... ./internal/advisor/rehearsal/... ./test/sim
 
-soak-upgrade: # The gate runs TestReleasedDecoders, which needs a compiler and starts no agent.
-	$(STRICT) MAPGOSSIP_EXHAUSTIVE=1 $(GOTEST) -skip '^TestReleasedDecoders$$' ./test/upgrade
+soak-upgrade:
+	$(STRICT) $(GOTEST) ./test/upgrade
 
 soak-everyday:
 	$(EVERYDAY)

@@ -18,11 +18,11 @@ import (
 )
 
 // TestCommandsOfOlderAgent: between the installation of a package and the restart of the agent,
-// today's commands ask the old agent. All that it can do works, also with a member of this source
+// today's commands ask the agent of the last release. They work, also with a member of this source
 // tree.
 func TestCommandsOfOlderAgent(t *testing.T) {
 	fs := need.BPFFS(t)
-	older, newer := agenttest.Release(t, Releases()[0]), agenttest.Program(t)
+	older, newer := agenttest.Release(t, Previous()), agenttest.Program(t)
 	first := agenttest.FreeAddress(t)
 	var kernel []*ebpf.Map
 	var sockets []string
@@ -95,12 +95,14 @@ func TestCommandsOfOlderAgent(t *testing.T) {
 	for _, test := range []struct{ args, says string }{
 		{"status", `(?m)^in sync +yes`},
 		{"status -o json", `"node": "a"`},
+		{"status --self", `(?i)\bfit\b`},
 		{"members", `(?m)^b +alive`},
 		{"maps", `(?m)^flows .*hash`},
 		{"get flows 01000000", `(?m)^value +0700000000000000`},
 		{"get flows 01000000 --members", `(?m)^equal on 2 members`},
 		{"dump flows", `(?m)^01000000 .* 0700000000000000`},
 		{"dump flows --tombstones -o json", `"key":"01000000"`},
+		{"dump flows -o list", `(?m)^1\.0\.0\.0$`},
 		{"diff flows b", `(?m)^equal`},
 		{"scan flows", `(?m)^flows: 2 elements`},
 		{"sync", `(?m)in sync`},

@@ -9,41 +9,34 @@ import (
 	"github.com/mapgossip/mapgossip/test/poll"
 )
 
-// TestDowngrade follows docs/operating.md: each release but the first opens the state of this source
+// TestDowngrade follows docs/reference/upgrades.md: the last release opens the state of this source
 // tree. Only that state shows that a program deleted an element while the agent was down.
 func TestDowngrade(t *testing.T) {
 	need.Long(t)
 	need.BPF(t)
-	newer := agenttest.Program(t)
-	for _, commit := range Releases()[1:] {
-		older := agenttest.Release(t, commit)
-		t.Run(commit[:7], func(t *testing.T) {
-			t.Parallel()
-			c := &cluster{t: t, bpf: need.BPFFS(t), maps: []string{"flows", "acl", counts},
-				want: map[string]map[uint32]uint64{"flows": {}, "acl": {}, counts: {}}}
-			a, b := c.add("a"), c.add("b")
-			a.start(newer, a)
-			b.start(newer, a)
-			c.exchange()
-			for key := range uint32(40) {
-				c.put(a, "acl", common+key, 1)
-			}
-			c.count(b, 3)
-			c.exchange()
+	older, newer := agenttest.Release(t, Previous()), agenttest.Program(t)
+	c := newCluster(t, "flows", "acl", counts)
+	a, b := c.add("a"), c.add("b")
+	a.start(newer, a)
+	b.start(newer, a)
+	c.exchange()
+	for key := range uint32(40) {
+		c.put(a, "acl", common+key, 1)
+	}
+	c.count(b, 3)
+	c.exchange()
 
-			b.stop(syscall.SIGTERM)
-			for key := range uint32(30) {
-				if err := c.hosts[key%2].kernel["acl"].Delete(common + key); err != nil {
-					t.Fatal(err)
-				}
-				delete(c.want["acl"], common+key)
-			}
-			c.count(a, 4)
-			b.start(older, a)
-			c.exchange()
-			for _, h := range c.hosts {
-				poll.Eventually(t, patience, "all deletes hold on host "+h.name, func() error { return h.holds("acl", c.want["acl"]) })
-			}
-		})
+	b.stop(syscall.SIGTERM)
+	for key := range uint32(30) {
+		if err := c.hosts[key%2].kernel["acl"].Delete(common + key); err != nil {
+			t.Fatal(err)
+		}
+		delete(c.want["acl"], common+key)
+	}
+	c.count(a, 4)
+	b.start(older, a)
+	c.exchange()
+	for _, h := range c.hosts {
+		poll.Eventually(t, patience, "all deletes hold on host "+h.name, func() error { return h.holds("acl", c.want["acl"]) })
 	}
 }

@@ -1,8 +1,7 @@
-// Package upgrade holds the promise that members of all released versions work together in one
-// cluster with this source tree's. Its test replaces the agents of a cluster one by one, from each
-// release to this source tree, while programs go on writing.
+// Package upgrade holds the promise that a cluster of the last release can be upgraded to this source
+// tree host by host, and rolled back. Its tests run real agents of both while programs go on writing.
 //
-// The file "previous" lists the releases.
+// The file "previous" has the commit of the last release.
 package upgrade
 
 import (
@@ -13,12 +12,5 @@ import (
 //go:embed previous
 var previous string
 
-// Releases returns the released commits, the oldest first.
-func Releases() (commits []string) {
-	for line := range strings.Lines(previous) {
-		if line = strings.TrimSpace(line); line != "" && line[0] != '#' {
-			commits = append(commits, line)
-		}
-	}
-	return commits
-}
+// Previous returns the commit of the last release.
+func Previous() string { return strings.TrimSpace(previous) }

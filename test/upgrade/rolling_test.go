@@ -2,114 +2,51 @@ package upgrade
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"maps"
-	"math/rand/v2"
-	"os"
-	"os/exec"
-	"path/filepath"
-	"strings"
 	"sync"
 	"syscall"
 	"testing"
-	"time"
-
-	"github.com/cilium/ebpf"
 
 	"github.com/mapgossip/mapgossip/test/agenttest"
 	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/poll"
-	"github.com/mapgossip/mapgossip/test/seed"
 )
 
-const (
-	root     = "../.."
-	patience = agenttest.Patience
-	ownKeys  = 500     // of each map, that one host's program writes
-	common   = 1 << 20 // the first key that several hosts write
-)
-
-// TestReleases: what was released stays in the list, in its place.
-func TestReleases(t *testing.T) {
-	first := []string{"e4603e4890da", "9fb8e93bb078", "7e80a18093e1", "54675af2d769", "8827b2b651bb", "77fac33a2610", "f440f127300a"}
-	releases := Releases()
-	for i, commit := range first {
-		if i >= len(releases) || !strings.HasPrefix(releases[i], commit) {
-			t.Errorf("release %d is missing in the file previous: want %s", i+1, commit)
-		}
-	}
-}
-
-// TestRollingUpgrade starts a cluster of each release, and replaces its agents one by one while
+// TestRollingUpgrade starts a cluster of the last release, and replaces its agents one by one while
 // programs write. All of them encrypt. One agent is killed, a member of the release joins late, and
 // so does one of this source tree. In the end, all maps hold the last write to each key.
 func TestRollingUpgrade(t *testing.T) {
 	need.BPF(t)
-	newer := agenttest.Program(t)
-	for _, commit := range Releases() {
-		t.Run(commit[:7], func(t *testing.T) {
-			t.Parallel()
-			c := &cluster{t: t, older: agenttest.Release(t, commit), newer: newer, bpf: need.BPFFS(t),
-				maps: []string{"flows", "acl"}, want: make(map[string]map[uint32]uint64)}
-			help, err := exec.Command(c.older, "agent", "--help").Output()
-			if err != nil {
-				t.Fatal(err)
-			}
-			if strings.Contains(string(help), "--config FILE") { // else it knows no fields
-				c.maps = append(c.maps, counts)
-			}
-			for _, name := range c.maps {
-				c.want[name] = make(map[uint32]uint64)
-			}
-			c.roll()
-		})
-	}
-}
-
-// counts is the map whose values are counters.
-const counts = "counts"
-
-// cluster is some hosts, and what their maps have to hold in the end.
-type cluster struct {
-	t            *testing.T
-	older, newer string // programs
-	bpf          string
-	maps         []string
-	options      map[string]string // by map: what follows the target in --map
-	hosts        []*host
-	want         map[string]map[uint32]uint64 // by map: the keys from common on, and the counter
-	programs     sync.WaitGroup
-}
-
-func (c *cluster) roll() {
-	writing, stop := context.WithCancel(c.t.Context())
-	defer c.programs.Wait()
+	older, newer := agenttest.Release(t, Previous()), agenttest.Program(t)
+	c := newCluster(t, "flows", "acl", counts)
+	writing, stop := context.WithCancel(t.Context())
+	var programs sync.WaitGroup
+	defer programs.Wait()
 	defer stop()
 	a, b, d := c.add("a"), c.add("b"), c.add("c")
 	for _, h := range c.hosts {
-		h.start(c.older, a)
+		h.start(older, a)
 	}
 	c.exchange()
 	for _, h := range c.hosts {
-		c.programs.Go(func() { h.write(writing) })
+		programs.Go(func() { h.write(writing) })
 	}
 	join := func(name, program string, seed *host) *host {
 		h := c.add(name)
 		h.start(program, seed)
 		c.exchange()
-		c.programs.Go(func() { h.write(writing) })
+		programs.Go(func() { h.write(writing) })
 		return h
 	}
 
-	c.replace(a, b, syscall.SIGTERM)
-	late := join("late", c.older, a)
-	c.replace(b, late, syscall.SIGKILL)
-	join("new", c.newer, d)
-	c.replace(d, a, syscall.SIGTERM)
-	c.replace(late, b, syscall.SIGTERM)
+	c.replace(a, newer, b, syscall.SIGTERM)
+	late := join("late", older, a)
+	c.replace(b, newer, late, syscall.SIGKILL)
+	join("new", newer, d)
+	c.replace(d, newer, a, syscall.SIGTERM)
+	c.replace(late, newer, b, syscall.SIGTERM)
 	stop()
-	c.programs.Wait()
+	programs.Wait()
 
 	for _, name := range c.maps {
 		want := maps.Clone(c.want[name])
@@ -117,14 +54,14 @@ func (c *cluster) roll() {
 			maps.Copy(want, h.content[name])
 		}
 		for _, h := range c.hosts {
-			poll.Eventually(c.t, patience, "map "+name+" on host "+h.name+" holds the last write to each key", func() error { return h.holds(name, want) })
+			poll.Eventually(t, patience, "map "+name+" on host "+h.name+" holds the last write to each key", func() error { return h.holds(name, want) })
 		}
 	}
 }
 
-// replace ends the agent on a host, and starts one of this source tree. Meanwhile, another host
+// replace ends the agent on a host, and starts another program. Meanwhile, another host
 // deletes and changes what the host still has, and both count.
-func (c *cluster) replace(h, other *host, signal syscall.Signal) {
+func (c *cluster) replace(h *host, program string, other *host, signal syscall.Signal) {
 	c.t.Helper()
 	first := uint32(common + 10*len(c.want["acl"]))
 	for key := first; key < first+3; key++ {
@@ -139,234 +76,6 @@ func (c *cluster) replace(h, other *host, signal syscall.Signal) {
 	delete(c.want["acl"], first+1)
 	c.count(h, 3)
 	c.count(other, 4)
-	h.start(c.newer, other)
+	h.start(program, other)
 	c.exchange()
 }
-
-func (c *cluster) put(h *host, name string, key uint32, value uint64) {
-	c.t.Helper()
-	if err := h.kernel[name].Put(key, value); err != nil {
-		c.t.Fatal(err)
-	}
-	c.want[name][key] = value
-}
-
-// count adds to the counter. No other host may do so until all have the sum.
-func (c *cluster) count(h *host, n uint64) {
-	c.t.Helper()
-	if h.kernel[counts] == nil {
-		return
-	}
-	var has uint64
-	if err := h.kernel[counts].Lookup(uint32(common), &has); err != nil && !errors.Is(err, ebpf.ErrKeyNotExist) {
-		c.t.Fatal(err)
-	}
-	if err := h.kernel[counts].Put(uint32(common), has+n); err != nil {
-		c.t.Fatal(err)
-	}
-	c.want[counts][common] += n
-}
-
-// exchange waits until all agents are ready and see each other, and until each host has what the
-// others write, and the sum of the counter.
-func (c *cluster) exchange() {
-	c.t.Helper()
-	began := time.Now()
-	for _, h := range c.hosts {
-		h.wantMembers(len(c.hosts))
-	}
-	met := time.Since(began)
-	defer func() {
-		c.t.Logf("%d members met after %v, and exchanged entries after %v", len(c.hosts), met, time.Since(began))
-	}()
-	for _, from := range c.hosts {
-		from.greeting++
-		for _, name := range c.maps[:2] {
-			if err := from.kernel[name].Put(from.first, from.greeting); err != nil {
-				c.t.Fatal(err)
-			}
-		}
-	}
-	for _, to := range c.hosts {
-		for _, from := range c.hosts {
-			for _, name := range c.maps[:2] {
-				to.wants(name, from.first, from.greeting, "a write on "+from.name)
-			}
-		}
-		for _, name := range c.maps {
-			for key, value := range c.want[name] {
-				to.wants(name, key, value, "the last write")
-			}
-		}
-	}
-}
-
-// host is some kernel maps, the program that writes them and the agent that replicates them.
-type host struct {
-	*cluster
-	name     string
-	first    uint32 // of the keys that only this host writes; its value is greeting
-	greeting uint64
-	address  string
-	dir      string // state and socket of the agent
-	kernel   map[string]*ebpf.Map
-	content  map[string]map[uint32]uint64 // the last writes of the program
-	field    string                       // of the first map, which is then the only one; empty: none
-	agent    *agenttest.Agent
-}
-
-func (c *cluster) add(name string) *host {
-	c.t.Helper()
-	h := &host{cluster: c, name: name, first: uint32(len(c.hosts) * 2 * ownKeys), address: agenttest.FreeAddress(c.t), dir: c.t.TempDir(),
-		kernel: make(map[string]*ebpf.Map), content: make(map[string]map[uint32]uint64)}
-	for _, m := range c.maps {
-		kernel, err := ebpf.NewMap(&ebpf.MapSpec{Type: ebpf.Hash, KeySize: 4, ValueSize: 8, MaxEntries: 8192})
-		if err != nil {
-			c.t.Fatal(err)
-		}
-		c.t.Cleanup(func() { _ = kernel.Close() })
-		if err := kernel.Pin(h.pin(m)); err != nil {
-			c.t.Fatal(err)
-		}
-		h.kernel[m], h.content[m] = kernel, make(map[uint32]uint64)
-	}
-	c.hosts = append(c.hosts, h)
-	return h
-}
-
-func (h *host) pin(mapName string) string { return filepath.Join(h.bpf, h.name+"-"+mapName) }
-
-func (h *host) start(program string, seed *host) {
-	h.t.Helper()
-	args := []string{"agent", "--bind", h.address, "--join", seed.address,
-		"--state-dir", filepath.Join(h.dir, "state"), "--scan-interval", "200ms", "--sync-interval", "1s"}
-	for _, m := range h.maps[:2] {
-		args = append(args, "--map", m+"="+h.pin(m)+h.options[m])
-	}
-	const withField = "maps:\n  - name: %s\n    target: %s\n    fields:\n      %s\n"
-	var text string
-	if h.field != "" {
-		text = fmt.Sprintf(withField, h.maps[0], h.pin(h.maps[0]), h.field)
-	} else if h.kernel[counts] != nil {
-		text = fmt.Sprintf(withField, counts, h.pin(counts), "value[0:8]: count")
-		for _, m := range h.maps[:2] {
-			text += fmt.Sprintf("  - name: %s\n    target: %s\n", m, h.pin(m))
-		}
-	}
-	if text != "" {
-		file := filepath.Join(h.dir, "config.yaml")
-		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
-			h.t.Fatal(err)
-		}
-		args = append(args[:len(args)-4], "--config", file)
-	}
-	h.agent = startAgent(h.t, h.name, "unix:"+h.socket(), exec.Command(program, args...))
-}
-
-// startAgent completes an agent's command with its name, its key, its HTTP endpoint and the capture
-// mode of this run, and starts it.
-func startAgent(t *testing.T, name, http string, command *exec.Cmd) *agenttest.Agent {
-	t.Helper()
-	command.Args = append(command.Args, "--node", name, "--keyring", agenttest.Keyring(t), "--http", http, "--capture", agenttest.Capture())
-	command.Env = []string{}
-	return agenttest.Start(t, agenttest.Config{Name: name, Command: agenttest.Local(command), HTTP: http})
-}
-
-// stop ends the host's agent. On a busy machine, an agent can miss its limit of 9 s to stop.
-// It then ends as if it was killed, which must lose nothing either.
-func (h *host) stop(signal syscall.Signal) {
-	h.t.Helper()
-	if signal == syscall.SIGKILL {
-		h.agent.Kill(h.t)
-	} else {
-		h.agent.Stop(h.t)
-	}
-}
-
-func (h *host) socket() string { return filepath.Join(h.dir, "http") }
-
-// wantMembers waits until the agent is ready and sees so many living members.
-func (h *host) wantMembers(n int) {
-	h.t.Helper()
-	poll.Eventually(h.t, patience, "the agent on "+h.name+" is ready", func() error {
-		h.agent.WantRunning(h.t)
-		var answer struct {
-			Members []struct{ Node, State string }
-		}
-		if err := errors.Join(h.agent.Get("/readyz", new(struct{})), h.agent.Get("/debug/members", &answer)); err != nil {
-			return err
-		}
-		alive := 0
-		for _, m := range answer.Members {
-			if m.State == "alive" {
-				alive++
-			}
-		}
-		if alive != n {
-			return fmt.Errorf("%d members are alive: %v", alive, answer.Members)
-		}
-		return nil
-	})
-}
-
-// write changes the keys of this host until ctx ends.
-func (h *host) write(ctx context.Context) {
-	pause := time.NewTicker(5 * time.Millisecond)
-	defer pause.Stop()
-	keys := rand.New(rand.NewPCG(seed.Base(), uint64(h.first)))
-	for n := uint64(1); ctx.Err() == nil; n++ {
-		name := h.maps[n%2]
-		kernel, content := h.kernel[name], h.content[name]
-		key := h.first + 1 + keys.Uint32N(ownKeys)
-		var err error
-		if _, ok := content[key]; ok && n%10 < 2 {
-			err = kernel.Delete(key)
-			delete(content, key)
-		} else {
-			err = kernel.Put(key, n)
-			content[key] = n
-		}
-		if err != nil {
-			h.t.Errorf("write to %s on %s: %v", name, h.name, err)
-			return
-		}
-		<-pause.C
-	}
-}
-
-func (h *host) wants(mapName string, key uint32, value uint64, what string) {
-	h.t.Helper()
-	poll.Eventually(h.t, patience, fmt.Sprintf("%s to key %d of map %s reaches %s", what, key, mapName, h.name), func() error {
-		var got uint64
-		if err := h.kernel[mapName].Lookup(key, &got); err != nil || got != value {
-			return fmt.Errorf("%d (%v), want %d", got, err, value)
-		}
-		return nil
-	})
-}
-
-// holds compares what a map holds, but for greetings, with want.
-func (h *host) holds(mapName string, want map[uint32]uint64) error {
-	var key uint32
-	var value uint64
-	found := 0
-	entries := h.kernel[mapName].Iterate()
-	for entries.Next(&key, &value) {
-		if key < common && key%(2*ownKeys) == 0 {
-			continue
-		}
-		found++
-		if w, ok := want[key]; !ok || w != value {
-			return fmt.Errorf("key %d holds %d, want %d (%v)", key, value, w, ok)
-		}
-	}
-	if err := entries.Err(); err != nil {
-		return err
-	}
-	if found != len(want) {
-		return fmt.Errorf("%d keys, want %d", found, len(want))
-	}
-	return nil
-}
-
-func TestMain(m *testing.M) { agenttest.Main(m) }

@@ -36,19 +36,17 @@ func TestReleasedTallies(t *testing.T) {
 		{"0.7.0 and later", "0200000000000000", false, 100 + 30},
 		{"0.7.0 and later, whose generation the reset has ended", "0200000000000000", true, 2},
 	}
-	c := &cluster{t: t, bpf: need.BPFFS(t), maps: []string{"flows", "acl"}}
+	c := newCluster(t, counts)
+	c.options[counts] = `fields: {"value[0:8]": count up}`
 	other, upgraded := c.add("other"), c.add("upgraded")
-	for _, h := range c.hosts {
-		h.field = "value[0:8]: count up"
-	}
-	tally := upgraded.pinTally("flows", "tally_%d_16f5b029c4f94ea4_0x8")
+	tally := upgraded.pinTally(counts, "tally_%d_16f5b029c4f94ea4_0x8")
 	for i, e := range elements {
 		key := uint32(1 + i)
 		note, err := hex.DecodeString(e.mark + fromOthers)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := errors.Join(upgraded.kernel["flows"].Put(key, uint64(has)), tally.Put(key, note)); err != nil {
+		if err := errors.Join(upgraded.kernel[counts].Put(key, uint64(has)), tally.Put(key, note)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -56,12 +54,12 @@ func TestReleasedTallies(t *testing.T) {
 	other.wantMembers(1)
 	for i, e := range elements {
 		if !e.resets {
-			if err := other.kernel["flows"].Put(uint32(1+i), uint64(30)); err != nil {
+			if err := other.kernel[counts].Put(uint32(1+i), uint64(30)); err != nil {
 				t.Fatal(err)
 			}
 			continue
 		}
-		reset := exec.Command(program, "put", "flows", fmt.Sprint(1+i), "0x0200000000000000", "--counters", "--wait", patience.String(), "--http", "unix:"+other.socket())
+		reset := exec.Command(program, "put", counts, fmt.Sprint(1+i), "0x0200000000000000", "--counters", "--wait", patience.String(), "--http", "unix:"+other.socket())
 		if out, err := reset.CombinedOutput(); err != nil {
 			t.Fatalf("reset a counter: %v\n%s", err, out)
 		}
@@ -74,15 +72,15 @@ func TestReleasedTallies(t *testing.T) {
 	want := make(map[uint32]uint64)
 	for i, e := range elements {
 		key := uint32(1 + i)
-		other.wants("flows", key, e.want, "the sum after a note of "+e.what)
-		upgraded.wants("flows", key, e.want, "the sum after a note of "+e.what)
-		if err := other.kernel["flows"].Put(key, e.want+more); err != nil {
+		other.wants(counts, key, e.want, "the sum after a note of "+e.what)
+		upgraded.wants(counts, key, e.want, "the sum after a note of "+e.what)
+		if err := other.kernel[counts].Put(key, e.want+more); err != nil {
 			t.Fatal(err)
 		}
 		want[key] = e.want + more
 	}
 	for _, h := range c.hosts {
-		poll.Eventually(t, patience, "the counters go on counting on host "+h.name, func() error { return h.holds("flows", want) })
+		poll.Eventually(t, patience, "the counters go on counting on host "+h.name, func() error { return h.holds(counts, want) })
 	}
 }
 

@@ -78,8 +78,7 @@ func withPrograms(ctx context.Context, use func(folder string, programs [2]strin
 	}
 	defer os.RemoveAll(folder)
 	var programs [2]string
-	releases := upgrade.Releases()
-	for i, commit := range []string{releases[len(releases)-1], ""} {
+	for i, commit := range []string{upgrade.Previous(), ""} {
 		if programs[i], err = agenttest.Build(ctx, folder, commit); err != nil {
 			return err
 		}

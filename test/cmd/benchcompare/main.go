@@ -27,8 +27,7 @@ import (
 )
 
 func main() {
-	releases := upgrade.Releases()
-	base := flag.String("base", releases[len(releases)-1], "the `commit` to compare with")
+	base := flag.String("base", upgrade.Previous(), "the `commit` to compare with")
 	rows := flag.String("run", "^(agents|latency|firstfill|renew|churn)$", "measure the rows whose name matches this `regexp`")
 	turns := flag.Int("turns", 3, "how often each tree runs")
 	flag.Parse()

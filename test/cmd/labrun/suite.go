@@ -39,7 +39,7 @@ func suiteOf(folder string) (suite, error) {
 	case "test/e2e/combinations", "test/e2e/everyday", "test/e2e/nat":
 		return suite{agents: today}, nil
 	case "test/upgrade":
-		return suite{agents: append(today, upgrade.Releases()...)}, nil
+		return suite{agents: append(today, upgrade.Previous())}, nil
 	case "test/manual/readme":
 		return suite{
 			agents:  today,
