@@ -21,8 +21,7 @@ const (
 	// from 1.
 	ledgerWatch = iota
 	// ledgerFinished holds, in its lower half, the number of the last watch whose batches were all released.
-	// The upper half counts the ring bytes that were released after that watch closed; releases up to 7e80a18
-	// leave it 0.
+	// The upper half counts the ring bytes that were released after that watch closed.
 	ledgerFinished
 	// ledgerFirstMisses stores capture.firstMisses, one word for each hook.
 	ledgerFirstMisses
@@ -39,7 +38,7 @@ type ledger struct {
 	memory *ebpf.Memory
 
 	// activeWord indexes the word with the time of the agent's last activity (CLOCK_BOOTTIME). Earlier records
-	// may have been delivered, or overwritten by Map.Apply. Releases up to 7e80a18 leave the word 0.
+	// may have been delivered, or overwritten by Map.Apply.
 	activeWord int
 
 	mu     sync.Mutex

@@ -9,9 +9,9 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/bpfmap"
 )
 
-// TestPinnedFormat: an agent finds what one of an earlier release has pinned, as long as both
-// have the same capture programs. These names are those of a set that release 9fb8e93 made. If one
-// changes, an upgrade loses the changes of its own duration, unless takeOver knows the old name too.
+// TestPinnedFormat: an agent finds what one of the last release has pinned, as long as both have the
+// same capture programs. These are the names that the release gives a set. If one changes, the agent
+// replaces the set and scans, so an upgrade loses the times of the changes of its own duration.
 func TestPinnedFormat(t *testing.T) {
 	programs := _CaptureBytes
 	defer func() { _CaptureBytes = programs }()

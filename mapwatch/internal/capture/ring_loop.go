@@ -288,8 +288,8 @@ func (l *ringLoop) shortcut(batch bpfmap.Batch) bool {
 
 func (l *ringLoop) setIdle(idle bool) {
 	// While the reader polls, each write to a half-full ring raises an interrupt if the ring is
-	// small (wakeBytes), or if release 0.6.0 has pinned the capture. The reader cannot free held
-	// records, so it declares itself idle to avoid these interrupts; wait still polls.
+	// small (wakeBytes). The reader cannot free held records, so it declares itself idle to avoid
+	// these interrupts; wait still polls.
 	idle = idle || l.ring.at-l.ring.released() > l.ring.mask/4
 	if l.idle == idle {
 		return
