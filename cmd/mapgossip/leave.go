@@ -2,7 +2,9 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"syscall"
 	"time"
 
 	"github.com/mapgossip/mapgossip/api"
@@ -11,31 +13,63 @@ import (
 // endPoll is how often leave asks whether the agent still runs.
 const endPoll = 50 * time.Millisecond
 
+var errStillAnswers = errors.New("it still answers")
+
 func leaveCommand() command {
 	return command{name: "leave", run: runLeave, flags: clientFlags}
 }
 
 // runLeave makes the agent leave the cluster in order, and end.
 func runLeave(ctx context.Context, c *call) error {
+	// An agent that cannot give its status may still be able to leave. Its start is then unknown.
+	before, _ := c.agent.Status(ctx)
 	a, err := c.agent.Leave(ctx)
 	if err == nil {
-		awaitEnd(ctx, a.From)
+		err = awaitEnd(ctx, a.From, before.Value.Started)
 	}
 	return show(c, a, err, func(api.Leaving) {
 		fmt.Fprintln(c.stdout, "the agent hands over what it knows, leaves the cluster and ends")
 	})
 }
 
-// awaitEnd returns once the agent has stopped answering. The next agent can then have its ports and
-// its state directory. An agent ends within stopLimit, so a later answer is that of a new agent.
-func awaitEnd(ctx context.Context, at api.Endpoint) {
-	ctx, cancel := context.WithTimeout(ctx, stopLimit)
+// awaitEnd returns nil once the agent has provably ended, so that the next agent can have its ports
+// and its state directory. started is when the agent started, or zero if that is unknown.
+func awaitEnd(ctx context.Context, at api.Endpoint, started time.Time) error {
+	const remedy = "read its log, and make sure that its process has ended before you start another agent"
+	polling, cancel := context.WithTimeout(ctx, stopLimit)
 	defer cancel()
 	agent := api.Client{At: []api.Endpoint{at}}
-	for {
-		if _, err := agent.Config(ctx); err != nil {
-			return
+	var cause error
+	for polling.Err() == nil {
+		err := checkEnded(polling, agent, started)
+		if err == nil {
+			return nil
+		}
+		// A poll that the limit has cut short says less than the one before it.
+		if cause == nil || polling.Err() == nil {
+			cause = err
 		}
 		time.Sleep(endPoll)
 	}
+	if ctx.Err() != nil {
+		return fmt.Errorf("interrupted while the agent was leaving: %s", remedy)
+	}
+	return fmt.Errorf("the agent is leaving, but was not seen to end within %v (%w): %s", stopLimit, cause, remedy)
+}
+
+// checkEnded returns nil if nothing listens at the agent's endpoint, or if a later run of the agent
+// answers there, as after a restart by a supervisor. Any other outcome proves nothing.
+func checkEnded(ctx context.Context, agent api.Client, started time.Time) error {
+	status, err := agent.Status(ctx)
+	if errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, syscall.ENOENT) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	isAnotherRun := !started.IsZero() && status.Value.Started.After(started)
+	if isAnotherRun {
+		return nil
+	}
+	return errStillAnswers
 }
