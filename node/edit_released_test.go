@@ -3,12 +3,18 @@ package node_test
 import (
 	"encoding/binary"
 	"encoding/hex"
+	"io"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
@@ -31,19 +37,25 @@ func onAnotherHost(c *node.Config, _ *fake.Kernel, _ map[string]*fake.Map) {
 	}
 }
 
-// loadDump loads the lines about one map, as the release has printed them, from the dump.ndjson of a directory.
-func loadDump(t *testing.T, n *nodetest.Member, name, mapName string) error {
-	t.Helper()
+// linesOfMap returns the lines of a dump about one map, as the release has printed them.
+func linesOfMap(dump, mapName string) io.Reader {
 	var text strings.Builder
-	for line := range strings.Lines(releasedFile(t, name, "dump.ndjson")) {
+	for line := range strings.Lines(dump) {
 		if strings.HasPrefix(line, `{"map":"`+mapName+`"`) {
 			text.WriteString(line)
 		}
 	}
+	return strings.NewReader(text.String())
+}
+
+// loadDump loads one map from the dump.ndjson of a directory.
+func loadDump(t *testing.T, n *nodetest.Member, name, mapName string) error {
+	t.Helper()
 	hasCounters := slices.ContainsFunc(n.Config().Maps, func(m node.MapConfig) bool {
 		return m.Name == mapName && strings.Contains(m.Fields, "count")
 	})
-	report, err := n.Load(t.Context(), mapName, strings.NewReader(text.String()), node.LoadOptions{Strict: true, Counters: hasCounters})
+	lines := linesOfMap(releasedFile(t, name, "dump.ndjson"), mapName)
+	report, err := n.Load(t.Context(), mapName, lines, node.LoadOptions{Strict: true, Counters: hasCounters})
 	if report.Warnings != "" {
 		t.Errorf("the load of map %s warns: %s", mapName, report.Warnings)
 	}
@@ -151,5 +163,72 @@ func TestLoadReleasedFormats(t *testing.T) {
 				wantElements(t, kernel, want)
 			})
 		})
+	}
+}
+
+// packedStruct returns a struct whose members follow each other without padding.
+func packedStruct(name string, members ...layout.Field) layout.Layout {
+	l := layout.Layout{Kind: layout.Struct, Type: name}
+	for _, member := range members {
+		member.Offset = 8 * l.Bytes
+		l.Fields = append(l.Fields, member)
+		l.Bytes += member.Layout.Bytes
+	}
+	return l
+}
+
+// TestLoadReleasedTypes checks that each release's dump of a map with types restores that map, also after its struct has changed.
+// So does its dump of global variables, whose names no release before 0.8.0 has printed. testdata/write-dump.sh wrote the dumps.
+func TestLoadReleasedTypes(t *testing.T) {
+	u32 := layout.Layout{Kind: layout.Int, Bytes: 4}
+	key := packedStruct("struct key",
+		layout.Field{Name: "addr", Layout: layout.Layout{Kind: layout.Int, Type: "__be32", Bytes: 4, Reversed: true}},
+		layout.Field{Name: "port", Layout: layout.Layout{Kind: layout.Int, Type: "__be16", Bytes: 2, Reversed: true}})
+	key.Bytes = 8
+	action := layout.Field{Name: "action", Layout: layout.Layout{Kind: layout.Enum, Bytes: 4, Names: []layout.Name{{Name: "PASS"}, {Name: "DROP", Value: 1}}}}
+	offset := layout.Field{Name: "offset", Layout: layout.Layout{Kind: layout.Int, Bytes: 4, Signed: true}}
+	name := layout.Field{Name: "name", Layout: layout.Layout{Kind: layout.Array, Bytes: 8, Count: 8, Element: &layout.Layout{Kind: layout.Char, Bytes: 1}}}
+	limits := layout.Field{Name: "limits", Layout: layout.Layout{Kind: layout.Array, Bytes: 8, Count: 2, Element: &u32}}
+	targets := []struct {
+		what, mapName, mapType string
+		key, value             layout.Layout
+		want                   []node.Entry
+	}{
+		{"same struct", "rules", mapwatch.TypeHash, key, packedStruct("struct rule", action, offset, name, limits), []node.Entry{
+			{Map: "rules", Key: "c000020101bb0000", Value: "01000000" + "feffffff" + "61222c2062000000" + "0a00000014000000"},
+			{Map: "rules", Key: "c000020200350000", Value: "00000000" + "07000000" + "0000000000000000" + "0000000001000000"}}},
+		{"changed struct", "rules", mapwatch.TypeHash, key, packedStruct("struct rule", name, layout.Field{Name: "zone", Layout: u32}, limits, offset, action), []node.Entry{
+			{Map: "rules", Key: "c000020101bb0000", Value: "61222c2062000000" + "00000000" + "0a00000014000000" + "feffffff" + "01000000"},
+			{Map: "rules", Key: "c000020200350000", Value: "0000000000000000" + "00000000" + "0000000001000000" + "07000000" + "00000000"}}},
+		{"global variables", "globals", mapwatch.TypeArray, layout.Layout{}, packedStruct(".bss", layout.Field{Name: "level", Layout: u32}, layout.Field{Name: "mask", Layout: u32}), []node.Entry{
+			{Map: "globals", Key: "00000000", Value: "03000000" + "ff000000"}}},
+	}
+	files, err := filepath.Glob("testdata/dumps/*.ndjson")
+	if err != nil || len(files) < 8 {
+		t.Fatalf("%d dumps (%v)", len(files), err)
+	}
+	for _, file := range files {
+		dump, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, target := range targets {
+			t.Run(filepath.Base(file)+"/"+target.what, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					r := nodetest.New(t, 1, nodetest.LAN)
+					c, kernel, m := r.Prepare(0, mapwatch.Shape{Type: target.mapType, MaxEntries: len(target.want),
+						KeyBytes: len(target.want[0].Key) / 2, ValueBytes: target.value.Bytes})
+					c.Maps[0].Name = target.mapName
+					m.SetLayouts(target.key, target.value)
+					n := r.Start(c, kernel, m)
+					nodetest.Pass(10 * time.Second)
+					report, err := n.Load(t.Context(), target.mapName, linesOfMap(string(dump), target.mapName), node.LoadOptions{Strict: true})
+					if err != nil || report.Warnings != "" {
+						t.Errorf("the load fails with %v, or warns: %s", err, report.Warnings)
+					}
+					wantElements(t, map[string]*fake.Map{target.mapName: m}, target.want)
+				})
+			})
+		}
 	}
 }
