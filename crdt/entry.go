@@ -34,12 +34,6 @@ func (e Entry) Compare(f Entry) int {
 	return bytes.Compare(e.Value, f.Value)
 }
 
-// SameContent reports whether e and f leave the same in a map: both are
-// deleted, or both have the same Value. It ignores Key and Version.
-func (e Entry) SameContent(f Entry) bool {
-	return e.Deleted == f.Deleted && bytes.Equal(e.Value, f.Value)
-}
-
 // MaxMemberBytes is the length of the longest member ID.
 const MaxMemberBytes = 255
 

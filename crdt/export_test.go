@@ -45,3 +45,11 @@ func (s *Store) Bucket(i int) iter.Seq[Entry] {
 		}
 	}
 }
+
+// SameContent reports whether both entries are deleted, or both have the same Value.
+func (e Entry) SameContent(f Entry) bool {
+	return e.Deleted == f.Deleted && slices.Equal(e.Value, f.Value)
+}
+
+// Uncollected returns how many obsolete tombstones were not removed yet.
+func (s *Store) Uncollected() int { return len(s.uncollected) }

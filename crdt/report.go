@@ -77,7 +77,7 @@ func (r Report) UpToFloor() Report {
 }
 
 // dropMark is no node ID. Its Mark.Out is the time of the newest entry that any member has dropped.
-// As a mark it is saved and travels with the others, also through released versions: none waits for
+// As a mark it is saved and travels with the others. It holds nothing up, because no member waits for
 // a member that was never seen.
 const dropMark = "(dropped)"
 

@@ -10,7 +10,7 @@ import (
 // to keep their tombstones.
 //
 // The request is part of the member's last report: Mark.Stable is rounded down to statelessNanos
-// after a whole second. A lower Stable is always safe, released versions save and forward it, and
+// after a whole second. A lower Stable is always safe, members save and forward it, and
 // the member's next report ends the request. One in a billion other reports looks the same, which
 // only delays the collection of tombstones.
 const statelessNanos = 271_828_183

@@ -6,8 +6,8 @@ package crdt
 // slot; then Collect removes it.
 //
 // HAZARD: a value loses to an obsolete tombstone, and the value was found at a
-// start, or is in an overflowed LRU map beside an earlier release. The sender
-// gets no answer, so members can differ at that key and say "in sync" until Collect.
+// start. The sender gets no answer, so members can differ at that key and say
+// "in sync" until Collect.
 
 // Progress returns the Progress of the store's map. The caller may change its
 // marks. Only RaiseFloor changes the floor.
@@ -75,9 +75,6 @@ func (s *Store) Collect(busy func(Slot) bool) {
 		s.uncollected = nil
 	}
 }
-
-// Uncollected returns how many obsolete tombstones were not removed yet.
-func (s *Store) Uncollected() int { return len(s.uncollected) }
 
 // Collected returns how many tombstones were removed.
 func (s *Store) Collected() uint64 { return s.collected }

@@ -65,18 +65,17 @@ func TestUncollectedTombstone(t *testing.T) {
 		s := crdt.NewStore(1, 1)
 		value := crdt.Entry{Key: []byte{1}, Value: []byte{1}, Version: crdt.Version{Time: crdt.Timestamp{Wall: hour}, Member: "a"}}
 		tombstone := crdt.Entry{Key: value.Key, Deleted: true, Version: crdt.Version{Time: crdt.Timestamp{Wall: 2 * hour}, Member: "a"}}
-		want := func(when string, merge func(crdt.Entry) (crdt.Slot, bool, error), e crdt.Entry, want error) {
+		want := func(when string, e crdt.Entry, want error) {
 			t.Helper()
-			if _, _, err := merge(e); !errors.Is(err, want) {
+			if _, _, err := s.Merge(e); !errors.Is(err, want) {
 				t.Errorf("busy %t, %s: %v, want %v", busy, when, err, want)
 			}
 		}
-		want("the delete", s.Merge, tombstone, nil)
-		want("above the floor", s.Merge, value, nil)
+		want("the delete", tombstone, nil)
+		want("above the floor", value, nil)
 		s.Progress().Update("a", 4*hour, 4*hour, nil, time.Hour, false)
 		s.RaiseFloor(3*hour, func(crdt.Slot) bool { return busy })
-		want("below the floor", s.Merge, value, crdt.ErrDeleted)
-		want("the delete again", s.Merge, tombstone, nil)
-		want("readmitted", s.Readmit, value, nil)
+		want("below the floor", value, crdt.ErrDeleted)
+		want("the delete again", tombstone, nil)
 	}
 }

@@ -36,7 +36,7 @@ func BenchmarkEncode(b *testing.B) {
 				for cols.AddSlot(store, crdt.Slot(order[at]), rumor.FrameBytes) {
 					at = (at + 1) % n
 				}
-				bytes += len(cols.Encode(wire.AllCapabilities, 1, true, 0))
+				bytes += len(cols.Encode(1, true, 0))
 				entries += len(cols.Slots)
 			}
 			b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(entries), "ns/entry")
@@ -52,7 +52,7 @@ func BenchmarkDecode(b *testing.B) {
 	cols.Reset(sampleSender, &wide)
 	for i := crdt.Slot(0); cols.AddSlot(store, i, rumor.FrameBytes); i++ {
 	}
-	frame := cols.Encode(wire.AllCapabilities, 1, true, 0)
+	frame := cols.Encode(1, true, 0)
 	var d wire.Decoder
 	entries := 0
 	b.ReportAllocs()

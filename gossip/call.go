@@ -17,10 +17,11 @@ import (
 
 // call records one outgoing join attempt. Only the joining goroutine uses it.
 type call struct {
-	addr    netip.AddrPort
-	ourID   string // ourID is this member's cluster ID, as it was sent to the callee.
-	callee  party  // callee is the member that answered. If foreign is set, it belongs to another cluster.
-	foreign bool
+	addr     netip.AddrPort
+	ourID    string // ourID is this member's cluster ID, as it was sent to the callee.
+	callee   party  // callee is the member that answered. If foreign is set, it belongs to another cluster.
+	foreign  bool
+	outdated bool // The member that answered was refused, see outdated.go.
 }
 
 // cardOf decodes the wire.Card in a frame. It returns the zero Card if the frame holds anything else.
@@ -38,11 +39,14 @@ func partyOf(l swim.Member) (party, error) {
 	return party{name: l.Name, node: meta.Node, addr: addr, start: meta.Start, Cluster: meta.Cluster}, err
 }
 
-// livingParties returns the members that the push/pull lists as alive.
+// livingParties returns the members that the push/pull lists as alive, except the outdated ones.
 func livingParties(m *swim.PushPull) iter.Seq[party] {
 	return func(yield func(party) bool) {
 		for _, l := range m.Members {
-			if p, err := partyOf(l); err == nil && l.Alive() && !yield(p) {
+			if !l.Alive() || wire.IsOutdated(l.Name) {
+				continue
+			}
+			if p, err := partyOf(l); err == nil && !yield(p) {
 				return
 			}
 		}

@@ -7,8 +7,8 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
-// Members learn each other's capabilities when they meet. They also learn a capability that cannot be
-// derived from a member's name and must be announced, and a later push/pull does not withdraw it.
+// Members learn each other's capabilities when they meet. They also learn a capability that they do
+// not know, and a later push/pull does not withdraw it.
 func TestCapabilitiesAreAnnounced(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		all := []*agent{w.start("a", addrA, nil), w.start("b", addrB, seeds(addrA)), w.start("c", addrC, seeds(addrA))}
@@ -21,7 +21,7 @@ func TestCapabilitiesAreAnnounced(t *testing.T) {
 		const later = 1 << 63
 		a := all[0]
 		p := a.roster.peers()[0]
-		a.receiver.deliver(wire.State{Capabilities: later}.EncodeFor(wire.AllCapabilities, p.name))
+		a.receiver.deliver(wire.State{Capabilities: later}.Encode(p.name))
 		a.receiver.deliver(wire.State{}.Encode(p.name))
 		<-time.After(time.Second)
 		if got := p.Capabilities(); got != wire.AllCapabilities|later {

@@ -47,7 +47,7 @@ func (c *Cluster) Census() Census {
 	return c.proofs.censusLocked()
 }
 
-// parts returns the member's role and settings for each map, or nil if the member reports none.
+// parts returns the member's role and settings for each map, or nil before its first answer.
 func (n *Census) parts(r *member) map[string]Part {
 	if r.self {
 		return n.own.parts

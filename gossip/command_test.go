@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"io"
-	"log"
 	"net"
 	"slices"
 	"sync"
@@ -13,7 +12,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
-	"github.com/mapgossip/mapgossip/gossip/internal/swim"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 	"github.com/mapgossip/mapgossip/test/need"
 )
@@ -131,14 +129,14 @@ func TestCommandsRunOnce(t *testing.T) {
 			virtual(t, lan, func(t *testing.T, w *world) {
 				a, b, out := w.tapedPair()
 				var steps atomic.Int32
-				count := func(context.Context, string, wire.HandoverAsk) (wire.HandoverState, error) {
+				count := func(context.Context, Remote, []byte) ([]byte, error) {
 					steps.Add(1)
-					return wire.HandoverState{Role: wire.RoleActive}, nil
+					return nil, nil
 				}
-				b.OnHandover(count)
+				b.Handle(wire.AskHandover, count)
 				streams := out.record(0, func() {
 					a.InstallKeyAll(t.Context(), secondKey)
-					_, _ = a.AskHandover(t.Context(), "b", wire.HandoverAsk{Step: wire.HandoverUndo})
+					_, _ = remoteOf(t, a, "b").Query(t.Context(), wire.AskHandover, wire.HandoverAsk{Step: wire.HandoverUndo}.Encode())
 					a.RemoveAll(t.Context(), "d")
 				})
 				if !hasSecondKey(b) || steps.Load() != 1 {
@@ -147,7 +145,7 @@ func TestCommandsRunOnce(t *testing.T) {
 				a.RemoveKeyAll(t.Context(), Fingerprint(secondKey))
 
 				m := victim(w, b)
-				m.OnHandover(count)
+				m.Handle(wire.AskHandover, count)
 				within(t, time.Minute, "ready", ready(m))
 				d := w.start("d", addrD, withFirstKey(addrA))
 				within(t, time.Minute, "d joins", func() bool { return stateOf(m, "d") == StateAlive })
@@ -190,105 +188,6 @@ func TestWithheldCommandExpires(t *testing.T) {
 		time.Sleep(time.Second)
 		if w.play(addrB, streams[1:]...); hasSecondKey(b) || b.logged.count("refused a command") != 1 {
 			t.Errorf("%+v\n%s", b.Keys(), b.logged)
-		}
-	})
-}
-
-// releasedMember imitates an earlier release: it sends commands without first fetching a single-use
-// nonce (a ticket), and answers every query.
-type releasedMember struct {
-	meta wire.Meta
-	list atomic.Pointer[memberlist.Memberlist]
-	mute atomic.Bool // mute imitates a stopped process that only replayed traffic keeps in the cluster.
-
-	mu    sync.Mutex
-	asked []wire.AskKind
-}
-
-func (w *world) startReleased(addr, seed string) *releasedMember {
-	w.t.Helper()
-	r := &releasedMember{meta: wire.Meta{Protocol: wire.Protocol, Node: "old", BootID: "0123456789abcdef", Start: time.Now().UnixNano()}}
-	keys, _ := swim.NewKeyring([][]byte{firstKey})
-	config := swim.Config(DefaultConfig().Cluster, keys)
-	host, err := w.net.Listen(addr)
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	config.Name, config.Transport, config.Delegate, config.Logger = r.meta.Name(), host, r, log.New(io.Discard, "", 0)
-	config.DelegateProtocolMin, config.DelegateProtocolMax, config.DelegateProtocolVersion = wire.Protocol, wire.Protocol, wire.Protocol
-	list, err := memberlist.Create(config)
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	r.list.Store(list)
-	if _, err := list.Join([]string{seed}); err != nil {
-		w.t.Fatal(err)
-	}
-	return r
-}
-
-func (r *releasedMember) NodeMeta(int) []byte             { return r.meta.Encode() }
-func (r *releasedMember) GetBroadcasts(int, int) [][]byte { return nil }
-func (r *releasedMember) LocalState(bool) []byte          { return nil }
-func (r *releasedMember) MergeRemoteState([]byte, bool)   {}
-
-func (r *releasedMember) NotifyMsg(frame []byte) {
-	f, err := wire.Open(frame)
-	if err != nil || r.mute.Load() {
-		return
-	}
-	message, _ := new(wire.Decoder).Decode(f)
-	if ask, ok := message.(wire.Ask); ok {
-		r.mu.Lock()
-		r.asked = append(r.asked, ask.Kind)
-		r.mu.Unlock()
-		answer := wire.Answer{Nonce: ask.Nonce, Status: wire.AnswerUnknown}
-		if ask.Kind <= wire.AskRemoveKey {
-			answer = wire.Answer{Nonce: ask.Nonce, Body: KeyState{Keys: []string{Fingerprint(firstKey)}}.Encode()}
-		}
-		go r.send(answer)
-	}
-}
-
-func (r *releasedMember) send(m interface{ Encode(sender string) []byte }) {
-	list := r.list.Load()
-	for _, node := range list.Members() {
-		if node.Name != r.meta.Name() {
-			_ = list.SendReliable(node, m.Encode(r.meta.Name())) // The test checks the effect instead.
-		}
-	}
-	time.Sleep(2 * wire.AskTimeout)
-}
-
-func TestCommandsOfReleasedMembers(t *testing.T) {
-	virtual(t, lan, func(t *testing.T, w *world) {
-		b := w.start("b", addrB, withFirstKey())
-		time.Sleep(time.Second)
-		old := w.startReleased(addrA, addrB)
-		defer old.list.Load().Shutdown()
-		within(t, time.Minute, "two members", w.sees(2))
-
-		got := b.InstallKeyAll(t.Context(), secondKey)
-		old.mu.Lock()
-		if got[0].Err != nil || !slices.Contains(old.asked, wire.AskInstallKey) {
-			t.Errorf("the released member got %v: %+v", old.asked, got)
-		}
-		old.mu.Unlock()
-
-		install := wire.Ask{Nonce: 7, Kind: wire.AskInstallKey, Body: wire.EncodeKeyAsk(secondKey)}
-		if old.send(install); !hasSecondKey(b) {
-			t.Fatal("its command did not run")
-		}
-		b.RemoveKey(Fingerprint(secondKey))
-		time.Sleep(10 * time.Minute)
-		if old.send(install); hasSecondKey(b) {
-			t.Error("its command ran twice")
-		}
-		b.RemoveKey(Fingerprint(secondKey))
-		old.mute.Store(true)
-		install.Nonce = 9 // b has never seen this nonce, as with a command recorded before b started.
-		if old.send(install); hasSecondKey(b) {
-			t.Error("the command of a run that has ended ran")
 		}
 	})
 }

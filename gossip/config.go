@@ -123,8 +123,7 @@ type Config struct {
 	// the same numbers. Nil: crypto/rand.
 	Random rand.Source
 
-	rejoin   time.Duration // for tests: see rejoinEvery; 0: that
-	bootMark string        // for tests: replaces the beginning of the boot ID, which tells the release
+	rejoin time.Duration // for tests: see rejoinEvery; 0: that
 }
 
 // DefaultConfig returns a Config that lacks only Node and Maps.

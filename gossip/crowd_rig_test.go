@@ -221,7 +221,7 @@ func (c *crowd) live(agent netip.AddrPort, writeEvery time.Duration) {
 				batch.AddEntry(0, e, rumor.FrameBytes)
 			}
 			// Anti-entropy repairs a lost packet.
-			_, _ = from.conn.WriteToUDPAddrPort(swim.PacketWith(batch.Encode(wire.AllCapabilities, uint64(round+1), false, 0), crowdCluster, nil), agent)
+			_, _ = from.conn.WriteToUDPAddrPort(swim.PacketWith(batch.Encode(uint64(round+1), false, 0), crowdCluster, nil), agent)
 		}
 	})
 }

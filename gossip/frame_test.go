@@ -48,5 +48,5 @@ func encodeBatch(b wire.Batch, sender string) []byte {
 	for _, e := range b.Entries {
 		w.AddEntry(0, e, 1<<20)
 	}
-	return w.Encode(wire.AllCapabilities, b.Seq, b.Stream, b.Session)
+	return w.Encode(b.Seq, b.Stream, b.Session)
 }

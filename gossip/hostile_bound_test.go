@@ -45,9 +45,9 @@ func TestEndlessMembersAreBounded(t *testing.T) {
 		const names = 3 * maxGone
 		top := 0
 		for i := range names {
-			m := invented(i)
+			m := inventedIn(a.Cluster, i)
 			send(aliveMessage(m, []byte{10, 1, byte(i >> 8), byte(i)}, 9))
-			send(aliveMessage(invented(names+i), bytes.Repeat([]byte{1}, 1000), 9))
+			send(aliveMessage(inventedIn(a.Cluster, names+i), bytes.Repeat([]byte{1}, 1000), 9))
 			<-time.After(2 * time.Millisecond)
 			send(deadMessage(m.Name()))
 			<-time.After(2 * time.Millisecond)
@@ -65,7 +65,7 @@ func TestEndlessMembersAreBounded(t *testing.T) {
 		}
 		c := len(a.Members())
 		<-time.After(reapTime)
-		send(aliveMessage(invented(1<<20), []byte{10, 2, 0, 1}, 9))
+		send(aliveMessage(inventedIn(a.Cluster, 1<<20), []byte{10, 2, 0, 1}, 9))
 		within(t, time.Second, "new members are taken in again", func() bool { return stateOf(a, invented(1<<20).Node) == StateAlive })
 		t.Logf("%d were told of", c)
 		b.put("flows", key(1), value(1))
@@ -81,7 +81,7 @@ func TestLivingMembersAreBounded(t *testing.T) {
 		c.members.byName[invented(i).Name()] = &member{state: StateAlive}
 	}
 	node := func(i int) *memberlist.Node {
-		m := invented(i)
+		m := inventedIn(c, i)
 		return &memberlist.Node{Name: m.Name(), Addr: net.IPv4(10, 0, 0, 1), Meta: m.Encode()}
 	}
 	d := c.newDelegate(c.net.me())

@@ -164,7 +164,7 @@ func (s *siege) strangePackets() {
 				s.packet(other, user(frame, false))
 			}
 		}
-		s.packet(nil, aliveMessage(invented(s.tried), []byte{127, 0, 0, 1}, 9))
+		s.packet(nil, aliveMessage(inventedIn(s.victim.Cluster, s.tried), []byte{127, 0, 0, 1}, 9))
 	}
 }
 
@@ -316,8 +316,9 @@ func (s *siege) inventedMembers() {
 	first := rand.IntN(1 << 20)
 	n := first
 	for s.lap() && n < first+300 {
-		s.packet(s.key, compound(aliveMessage(invented(n), []byte{127, 0, 0, 1}, 1+n%100), aliveMessage(invented(n), noise(16), 1)))
-		s.packet(s.key, aliveMessage(invented(1<<21+n), noise(5000), 1)) // an address that is none
+		m := inventedIn(s.victim.Cluster, n)
+		s.packet(s.key, compound(aliveMessage(m, []byte{127, 0, 0, 1}, 1+n%100), aliveMessage(m, noise(16), 1)))
+		s.packet(s.key, aliveMessage(inventedIn(s.victim.Cluster, 1<<21+n), noise(5000), 1)) // an address that is none
 		n++
 	}
 	for range 3 {

@@ -52,8 +52,16 @@ func deadMessage(name string) []byte {
 	return memberMessage(mlDead, map[string]any{"Incarnation": uint32(9), "Node": name, "From": name})
 }
 
+// invented returns a member that does not exist, and is of no cluster.
 func invented(n int) wire.Meta {
-	return wire.Meta{Protocol: wire.Protocol, Node: fmt.Sprintf("invented-%07d", n), BootID: fmt.Sprintf("%016d", n), Start: int64(n), Version: strings.Repeat("v", n%wire.MaxVersionBytes)}
+	return wire.Meta{Protocol: wire.Protocol, Node: fmt.Sprintf("invented-%07d", n), BootID: fmt.Sprintf("p%07d00000000", n), Start: int64(n), Version: strings.Repeat("v", n%wire.MaxVersionBytes)}
+}
+
+// inventedIn is invented for a member that c admits.
+func inventedIn(c *Cluster, n int) wire.Meta {
+	m := invented(n)
+	m.Cluster = wire.Cluster{ID: c.ID(), Stage: wire.Formed}
+	return m
 }
 
 func liveHeap() float64 {

@@ -199,18 +199,13 @@ func TestLargeClusterFillsWithoutSource(t *testing.T) {
 	})
 }
 
-// A large cluster stays in sync although only four members share a second map, and four other
-// members run a release without summaries.
+// A large cluster stays in sync although only four members share a second map.
 func TestLargeClusterOfUnequalMembers(t *testing.T) {
 	need.Long(t)
 	virtual(t, lan, func(t *testing.T, w *world) {
 		rare := flows
 		rare.Name = "rare"
-		w.growTo(largeSize, func(i int, c *Config) {
-			if c.Zone = fmt.Sprint("zone", i%3); i%10 == 5 {
-				c.bootMark = "o"
-			}
-		})
+		w.growTo(largeSize, func(i int, c *Config) { c.Zone = fmt.Sprint("zone", i%3) })
 		holders := []*agent{w.members[7], w.members[17], w.members[27], w.members[37]}
 		for i, m := range holders {
 			m.create(rare)
@@ -307,7 +302,7 @@ func TestLargeClusterFillsDuringRollout(t *testing.T) {
 }
 
 // TestDeletionsTravelInSummaries: in a large cluster, every member learns of a change of one
-// member's options. A member that reports none, as earlier releases do, is left out.
+// member's options. A member that reports none is left out.
 func TestDeletionsTravelInSummaries(t *testing.T) {
 	need.Long(t)
 	virtual(t, lan, func(t *testing.T, w *world) {

@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/memberlist"
 	"github.com/mapgossip/mapgossip/gossip/internal/antientropy"
 	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
 // thin is a slow link, which needs about a second to transfer fillEntries entries.
@@ -172,8 +173,8 @@ func TestYoungerClusterFillsAgain(t *testing.T) {
 // they have that host's entries.
 func TestOlderStoreIsWaitedFor(t *testing.T) {
 	for name, origin := range map[string]func() int64{
-		"an hour older":      func() int64 { return time.Now().Add(-time.Hour).UnixNano() },
-		"begun by a release": func() int64 { return 0 },
+		"an hour older":     func() int64 { return time.Now().Add(-time.Hour).UnixNano() },
+		"without an origin": func() int64 { return 0 },
 	} {
 		t.Run(name, func(t *testing.T) {
 			virtual(t, thin, func(t *testing.T, w *world) {
@@ -461,5 +462,26 @@ func TestMergeDoesNotWaitForTheDeadOfBefore(t *testing.T) {
 		a := w.start("a", addrA, func(c *Config) { pool(c); c.Maps, c.Identity = nil, saved })
 		within(t, time.Minute, "one cluster", formed(a, b, c))
 		within(t, 2*founderWait, "filled again", filled(flows.Name, b, c))
+	})
+}
+
+// A dead member that is known only from another member's roster has no cluster ID. It may have the
+// only copy of the entries, so an empty map waits for it all the same.
+func TestDeadMemberOfARosterIsWaitedFor(t *testing.T) {
+	virtual(t, lan, func(t *testing.T, w *world) {
+		now := time.Now()
+		b, err := w.open("b", addrB, func(c *Config) { c.Origin = now.UnixNano() })
+		if err != nil {
+			t.Fatal(err)
+		}
+		older := wire.Meta{Protocol: wire.Protocol, Node: "a", BootID: wire.NewBootID(make([]byte, 4), now.Add(-time.Hour).UnixNano())}
+		b.Cluster.mu.Lock()
+		b.roster.learnGoneLocked([]Gone{{Meta: older, Addr: addrA, State: StateDead, Since: now}})
+		b.Cluster.mu.Unlock()
+		b.run()
+		time.Sleep(time.Minute)
+		if isFilled, why := b.Filled(flows.Name); isFilled || !strings.Contains(why, "member a, which has the map, is dead") {
+			t.Errorf("filled: %t, %s", isFilled, why)
+		}
 	})
 }

@@ -8,10 +8,10 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
-// An earlier release answers polls with a list (its roster) that names every member that ever
-// departed, and expects a dead member back until it is corrected. Such a roster must not revive a
+// A member that was away answers polls with a list (its roster) that names members which departed long
+// ago, and expects a dead member back until it is corrected. Such a roster must not revive a
 // forgotten member here, unless it names a later instance or a member that is still expected back.
-func TestReleasedRosterRevivesNone(t *testing.T) {
+func TestOldRosterRevivesNone(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		a := w.start("a", addrA, nil)
 		w.start("b", addrB, seeds(addrA))
@@ -51,43 +51,6 @@ func TestReleasedRosterRevivesNone(t *testing.T) {
 		}
 		if !a.Knew("left") || !a.Knew("expired") || a.Knew("never") {
 			t.Error("want that it knew the members that went, and no other one")
-		}
-	})
-}
-
-// Release 7e80a18 is notified only of members that left. It could not remove a member that was
-// reported as dead and not expected back.
-func TestReleasedHearsOnlyOfLeaving(t *testing.T) {
-	disputed := []Gone{{State: StateDead, Removed: true}, {State: StateLeft}}
-	for bootID, want := range map[string]int{"m0123456789abcde": 1, wire.NewBootID(make([]byte, 4), 0): 2} {
-		r := member{name: "b-" + bootID, disputed: disputed}
-		if got := r.objections(); len(got) != want || got[want-1].State != StateLeft {
-			t.Errorf("member %s is told %+v", r.name, got)
-		}
-	}
-}
-
-// ExpectsEarlier is true for a dead member of an earlier release that is expected back, and for a
-// short time after such a member has stopped.
-func TestExpectsEarlier(t *testing.T) {
-	virtual(t, lan, func(t *testing.T, w *world) {
-		a := w.start("a", addrA, nil)
-		gone := func(node, bootID, state string, removed bool) Gone {
-			return Gone{Meta: wire.Meta{Protocol: wire.Protocol, Node: node, BootID: bootID, Start: 1}, Addr: addrC, State: state, Since: time.Now(), Removed: removed}
-		}
-		const earlier = "m0123456789abcde"
-		a.Cluster.mu.Lock()
-		a.roster.learnGoneLocked([]Gone{gone("dead", earlier, StateDead, false), gone("stopped", earlier, StateDead, false),
-			gone("removed", earlier, StateLeft, true), gone("current", wire.NewBootID(make([]byte, 4), 0), StateDead, false)})
-		a.roster.learnGoneLocked([]Gone{gone("stopped", earlier, StateLeft, false)}) // Only a known member is recorded as left.
-		a.Cluster.mu.Unlock()
-		for _, stopped := range []bool{true, false} {
-			for node, want := range map[string]bool{"dead": true, "stopped": stopped, "removed": false, "current": false, "unknown": false} {
-				if got := a.ExpectsEarlier(node); got != want {
-					t.Errorf("ExpectsEarlier(%s) = %t, want %t", node, got, want)
-				}
-			}
-			<-time.After(reapTime + time.Second)
 		}
 	})
 }

@@ -96,7 +96,7 @@ func TestOwnUpdateOvertakesTheQueue(t *testing.T) {
 							}
 						}
 					}()
-					send(i, aliveMessage(invented(i), addr.Addr().AsSlice(), int(addr.Port())))
+					send(i, aliveMessage(inventedIn(m.Cluster, i), addr.Addr().AsSlice(), int(addr.Port())))
 				}
 				within(t, time.Second, "all members", w.sees(crowd+1))
 				// told waits for d, and returns who has received m's alive message since the last call.

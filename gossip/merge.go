@@ -143,7 +143,7 @@ func (u *unifier) invite(p party) {
 	u.mu.Lock()
 	i := wire.Invite{From: u.identity.Cluster, To: p.Cluster, Addr: u.members.ownAddr()}
 	u.mu.Unlock()
-	i.From.Stage = max(i.From.Stage, p.Stage) // released versions rank by the stage first
+	i.From.Stage = max(i.From.Stage, p.Stage) // An invitation never ranks below its receiver by the stage.
 	addr, err := netip.ParseAddrPort(p.addr)
 	if err == nil {
 		err = u.net.me().list.SendReliable(&memberlist.Node{Addr: net.IP(addr.Addr().AsSlice()), Port: addr.Port()}, i.Encode(u.net.me().name))
@@ -230,13 +230,16 @@ func (u *unifier) reach(addr netip.AddrPort, wanted bool, calls int) (self bool,
 	return self, err
 }
 
-// call joins once. The name in the address takes the call to translator.DialAddressTimeout.
+// call joins once. The name in the address takes the call to listTransport.DialAddressTimeout.
 func (u *unifier) call(addr netip.AddrPort) (call, error) {
 	a := &call{addr: addr}
 	name := fmt.Sprintf("call %d", u.callID.Add(1))
 	u.calls.Store(name, a)
 	defer u.calls.Delete(name)
 	_, err := u.net.me().list.Join([]string{swim.JoinTarget(name, addr.String())})
+	if a.outdated { // Join does not wrap errors.
+		err = errOutdated
+	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	// The callee may have taken over the ID that another call has made this member give up meanwhile. Its later answers

@@ -129,7 +129,7 @@ func TestHangingDialHoldsUpNoPackets(t *testing.T) {
 		var batch wire.BatchWriter
 		batch.Reset(a.net.me().name, &flows)
 		batch.AddEntry(0, crdt.Entry{Key: key(0), Value: value(0), Version: crdt.Version{Member: "a"}}, rumor.FrameBytes)
-		frame := batch.Encode(wire.AllCapabilities, 1, true, 0) // The batch requests its acknowledgement by TCP.
+		frame := batch.Encode(1, true, 0) // The batch requests its acknowledgement by TCP.
 		if _, err := a.net.writePacket(swim.PacketWith(frame, a.cfg.Cluster, nil), memberlist.Address{Addr: addrB}); err != nil {
 			t.Fatal(err)
 		}

@@ -23,7 +23,7 @@ func TestParts(t *testing.T) {
 	replicating := types(&peer{}, &queries{}, &digester{}, &syncHost{}, &antientropy.Scheduler{}, &dispatcher{}, &relay{})
 	order := slices.Concat(types(&lifecycle{}, &endpoint{}, &localMaps{}), guarded,
 		types(&readiness{}, &roster{}, &reports{}, &proofs{}, &summaries{}, &resolver{}, &unifier{}, &reachability.Checker{}, &joiner{},
-			&addressWatcher{}, &detector{}, &broadcaster{}, &introducer{}),
+			&addressWatcher{}, &detector{}, &broadcaster{}),
 		replicating, types(&receiver{}, &Cluster{}))
 	for i, part := range order {
 		for field := range part.Elem().Fields() {

@@ -22,7 +22,7 @@ func TestAllAreAskedAFewAtATime(t *testing.T) {
 					t.Errorf("%d members are asked at once", n)
 				}
 				<-time.After(2 * time.Second)
-				return View{}.Encode(wire.AllCapabilities), nil
+				return View{}.Encode(), nil
 			})
 		}
 		views := w.members[0].Views(t.Context())
@@ -39,7 +39,7 @@ func TestAllAreAskedAFewAtATime(t *testing.T) {
 
 func TestViewsOfSomeMembers(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
-		a, b, c := w.three(nil)
+		a, _, c := w.three(nil)
 		body, err := peerOf(t, a, "b").rpc.Call(t.Context(), wire.AskView, wire.ViewAsk{}.Encode())
 		if v, _ := wire.DecodeView(body); err != nil || len(v.Maps) != 1 || len(v.Members) != 0 {
 			t.Errorf("the answer without rows: %+v, %v", v, err)
@@ -48,16 +48,9 @@ func TestViewsOfSomeMembers(t *testing.T) {
 			t.Error("c is asked, but was not named")
 			return nil, nil
 		})
-		check := func(release string) {
-			views := a.ViewsOf(t.Context(), 0, "a", "b")
-			if len(views) != 1 || views[0].Node != "b" || len(views[0].Value.Members) != 1 || views[0].Value.Members[0].Node != "a" {
-				t.Errorf("b of %s: %+v", release, views)
-			}
+		views := a.ViewsOf(t.Context(), 0, "a", "b")
+		if len(views) != 1 || views[0].Node != "b" || len(views[0].Value.Members) != 1 || views[0].Value.Members[0].Node != "a" {
+			t.Errorf("the view of b: %+v", views)
 		}
-		check("this release")
-		b.Handle(wire.AskView, func(ctx context.Context, from Remote, _ []byte) ([]byte, error) {
-			return b.queries.replyView(ctx, from.peer, nil)
-		})
-		check("an earlier release")
 	})
 }

@@ -9,7 +9,10 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/gossip/internal/rpc"
 	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/survey"
+	"github.com/mapgossip/mapgossip/internal/throttle"
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
@@ -236,6 +239,52 @@ func TestComparisonReadsAll(t *testing.T) {
 		}
 		if _, found, _ := a.Compare(ctx, "flows", "x"); found {
 			t.Error("a member that is none was found")
+		}
+	})
+}
+
+func remoteOf(t *testing.T, m *agent, node string) Remote {
+	t.Helper()
+	remote, err := m.Remote(node)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return remote
+}
+
+// A remote audit (AskSurvey) has no time limit, and is cancelled when its caller stops waiting.
+func TestSurvey(t *testing.T) {
+	virtual(t, lan, func(t *testing.T, w *world) {
+		a, b, _ := w.three(nil)
+		if _, err := survey.Query(t.Context(), remoteOf(t, a, "b"), wire.SurveyAsk{}); !errors.Is(err, rpc.ErrUnknownKind) {
+			t.Errorf("without an answerer: %v", err)
+		}
+		ended := make(chan error, 2)
+		b.Handle(wire.AskSurvey, survey.Handler[Remote](func(ctx context.Context, ask wire.SurveyAsk) (wire.Survey, error) {
+			err := throttle.Sleep(ctx, 10*survey.AbandonAfter)
+			ended <- err
+			return wire.Survey{Shared: []string{ask.Pin}}, err
+		}))
+		if s, err := survey.Query(t.Context(), remoteOf(t, a, "b"), wire.SurveyAsk{Pin: "/pin"}); err != nil || len(s.Shared) != 1 || <-ended != nil {
+			t.Errorf("%+v, %v", s, err)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), wire.AskTimeout)
+		defer cancel()
+		if _, err := survey.Query(ctx, remoteOf(t, a, "b"), wire.SurveyAsk{}); err == nil || <-ended == nil {
+			t.Errorf("an abandoned survey goes on: %v", err)
+		}
+	})
+}
+
+// A remote audit (AskSurvey) succeeds even if the audited member stalls and misses one poll.
+func TestSurveyOfBusyMember(t *testing.T) {
+	virtual(t, lan, func(t *testing.T, w *world) {
+		a, b, _ := w.three(nil)
+		b.Handle(wire.AskSurvey, survey.Handler[Remote](func(context.Context, wire.SurveyAsk) (wire.Survey, error) { return wire.Survey{}, nil }))
+		w.net.Stall(addrB)
+		time.AfterFunc(wire.AskTimeout+time.Second, func() { w.net.Resume(addrB) })
+		if _, err := survey.Query(t.Context(), remoteOf(t, a, "b"), wire.SurveyAsk{}); err != nil {
+			t.Error(err)
 		}
 	})
 }

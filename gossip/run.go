@@ -12,7 +12,7 @@ import (
 
 // run is this member under one name at one address. In memberlist a name keeps its address, so a
 // member that moves begins a new run, under a new boot ID and with a new memberlist. To the others
-// it looks like a restart, also to those of earlier versions. Entries, maps, keys and contacts
+// it looks like a restart. Entries, maps, keys and contacts
 // outlive a run. Peers end with it, and with them what is in flight: anti-entropy with the new
 // peers brings what that would have brought.
 //

@@ -11,7 +11,6 @@ import (
 
 	"github.com/hashicorp/memberlist"
 	"github.com/mapgossip/mapgossip/gossip/internal/swim"
-	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
 // wear counts what leaves a member, and of that what only memberlist has encrypted.
@@ -75,12 +74,6 @@ func TestKeysLast(t *testing.T) {
 			t.Errorf("%d of %d streams wear the key out", bare, sent)
 		}
 	})
-}
-
-func TestNoSealForReleasedMembers(t *testing.T) {
-	if wire.KnowsGuests("a-0123456789abcdef") {
-		t.Error("members of released versions do not open seals")
-	}
 }
 
 // TestStreamsAreAnswered: with the key, a probe by TCP keeps a member alive whose packets are lost.

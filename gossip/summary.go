@@ -212,7 +212,7 @@ func (su *summaries) applyLocked(r *member, s wire.Summary, made int64) {
 	if !r.place.neighbour { // A neighbour's clock is known more precisely from its polls.
 		r.answerClock = s.Roster.Clock - made
 	}
-	r.report.parts, e.missing, e.polled, e.compared = r.peer.parts(s.Roster), missing, made, su.wallTime(made)
+	r.report.parts, e.missing, e.polled, e.compared = partsOf(s.Roster), missing, made, su.wallTime(made)
 	if e.compared.After(r.since) {
 		r.clear(su.cfg.Now())
 	}

@@ -73,11 +73,11 @@ func sampleBodies() map[string][]byte {
 	w.blob(b.Encode(sampleSender))
 	digests := newBody(1, 8*crdt.Buckets)
 	digests.blob(make([]byte, 8*crdt.Buckets))
-	return map[string][]byte{"held": sampleCopy().Encode(), "view": sampleView().Encode(AllCapabilities), "keys": sampleKeys().Encode(), "bucket": w.body(), "buckets": digests.body(),
-		"holdings": sampleHoldings().Encode(AllCapabilities), "roster": sampleRoster().Encode(AllCapabilities), "past": samplePast().Encode(),
+	return map[string][]byte{"held": sampleCopy().Encode(), "view": sampleView().Encode(), "keys": sampleKeys().Encode(), "bucket": w.body(), "buckets": digests.body(),
+		"holdings": sampleHoldings().Encode(), "roster": sampleRoster().Encode(), "past": samplePast().Encode(),
 		"handover": sampleHandover().Encode(), "handover-ask": sampleHandoverAsk().Encode(), "ticket": EncodeTicket(1<<63 + 5),
 		"survey": sampleSurvey().Encode(), "survey-ask": sampleSurveyAsk().Encode(),
-		"roster-ask": RosterAsk{true, 1 << 40}.Encode(AllCapabilities), "neighbour": sampleNeighbourRoster().Encode(AllCapabilities)}
+		"roster-ask": RosterAsk{true, 1 << 40}.Encode(), "neighbour": sampleNeighbourRoster().Encode()}
 }
 
 var small = Map{Name: "flows", Type: "hash", KeyBytes: 2, ValueBytes: 3}
@@ -156,7 +156,7 @@ func TestAnswersRoundTrip(t *testing.T) {
 // TestLaterFactsAreSkipped: a later version may say more of its part in a map.
 func TestLaterFactsAreSkipped(t *testing.T) {
 	w := newBody(3, 64)
-	w.blob(Holdings{}.Encode(AllCapabilities))
+	w.blob(Holdings{}.Encode())
 	w.array(1)
 	w.array(2)
 	w.text("flows")
@@ -191,7 +191,7 @@ func TestHostileTextIsMadeReadable(t *testing.T) {
 	}
 	v := sampleView()
 	v.Members[0].Node = "host\x1b"
-	if _, err := DecodeView(v.Encode(AllCapabilities)); !errors.Is(err, ErrMalformed) {
+	if _, err := DecodeView(v.Encode()); !errors.Is(err, ErrMalformed) {
 		t.Errorf("a member with a name that clears screens: %v", err)
 	}
 }

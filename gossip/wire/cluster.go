@@ -10,10 +10,8 @@ import (
 
 // Cluster is what a member tells of the cluster that it belongs to.
 type Cluster struct {
-	ID    string // ClusterIDBytes long, hexadecimal; empty: the member is of a released version that knows none
+	ID    string // ClusterIDBytes long, hexadecimal; empty in the record of a member that is known only from a Gone
 	Stage Stage
-	// Members is 0. Release 7e80a18 tells a hash of the members here while its cluster is Forming.
-	Members uint16
 }
 
 // Stage says how far a member has come. It only rises.
@@ -22,7 +20,7 @@ type Stage uint8
 const (
 	Seeking Stage = iota // it never had company, and looks for its seeds
 	Alone                // it never had company, and has no other seed than itself or is about to join
-	Forming              // as Formed; only release 7e80a18 tells it, until all members have reached their seeds
+	Forming              // as Formed; only the state of 0.3.0 has it
 	Formed               // it has had company
 	stages
 )
@@ -30,11 +28,11 @@ const (
 // ClusterIDBytes is the length of a Cluster.ID.
 const ClusterIDBytes = 16
 
-// clusterBytes is the length of a Cluster in Meta: "+", the ID, ".", the stage, and Members.
+// clusterBytes is the length of a Cluster in Meta: "+", the ID, ".", the stage, and four zeros.
 const clusterBytes = 1 + ClusterIDBytes + 1 + 1 + 4
 
 // NewClusterID makes a Cluster.ID of the time and of 3 random bytes. IDs sort by their age, in seconds.
-// Nearly all IDs of release 7e80a18, which are random, come first.
+// The IDs of clusters that 0.3.0 began are random, and nearly all of them come first.
 func NewClusterID(now time.Time, random []byte) string {
 	return fmt.Sprintf("ff%08x%x", uint32(now.Unix()), random[:3])
 }
@@ -44,8 +42,7 @@ func ValidClusterID(text string) bool {
 	return len(text) == ClusterIDBytes && strings.Trim(text, "0123456789abcdef") == ""
 }
 
-// Earlier versions accept no more fields in Meta, but any printable version. So the cluster is
-// build metadata at the end of the version, which is cut if both are too long.
+// In Meta, the cluster is build metadata at the end of the version, which is cut if both are too long.
 
 // addTo returns the version with the cluster at its end.
 func (c Cluster) addTo(version string) string {
@@ -56,7 +53,7 @@ func (c Cluster) addTo(version string) string {
 		_, last := utf8.DecodeLastRuneInString(version)
 		version = version[:len(version)-last]
 	}
-	return fmt.Sprintf("%s+%s.%d%04x", version, c.ID, c.Stage, c.Members)
+	return fmt.Sprintf("%s+%s.%d0000", version, c.ID, c.Stage)
 }
 
 // cutCluster is the reverse of addTo.
@@ -70,7 +67,7 @@ func cutCluster(text string) (version string, c Cluster) {
 	if !ValidClusterID(id) || err != nil || Stage(n>>16) >= stages {
 		return text, Cluster{}
 	}
-	return text[:at], Cluster{ID: id, Stage: Stage(n >> 16), Members: uint16(n)}
+	return text[:at], Cluster{ID: id, Stage: Stage(n >> 16)}
 }
 
 // Invite asks a member, and so its cluster, to take over the ID of another one. It comes from no

@@ -13,9 +13,7 @@ func TestOriginInBootID(t *testing.T) {
 	for bootID, want := range map[string]int64{
 		NewBootID([]byte{1, 2, 3, 4}, origin+1): origin,
 		NewBootID([]byte{1, 2, 3, 4}, 0):        0,
-		"m000000000000001":                      math.MaxInt64, // release 7e80a18
-		"0000000000000001":                      math.MaxInt64, // earlier releases
-		"n0000000-0000001":                      math.MaxInt64,
+		"p0000000-0000001":                      math.MaxInt64,
 	} {
 		m, err := DecodeMeta(Meta{Protocol: Protocol, Node: "n", BootID: bootID}.Encode())
 		if err != nil || m.Origin() != want {
@@ -24,8 +22,25 @@ func TestOriginInBootID(t *testing.T) {
 	}
 }
 
+// The letters are those of the releases: a hexadecimal digit up to 0.2.0, m in 0.3.0, o in 0.4.0, and p since.
+func TestOutdatedNames(t *testing.T) {
+	for bootID, want := range map[string]bool{
+		"0123456789abcdef":            true,
+		"f123456789abcdef":            true,
+		"m123456789abcdef":            true,
+		"o123456789abcdef":            true,
+		"p123456789abcdef":            false,
+		"q123456789abcdef":            false, // A later release is admitted.
+		NewBootID(make([]byte, 4), 0): false,
+	} {
+		if got := IsOutdated(Meta{Node: "a", BootID: bootID}.Name()); got != want {
+			t.Errorf("boot ID %s: outdated %t, want %t", bootID, got, want)
+		}
+	}
+}
+
 func TestClusterInVersion(t *testing.T) {
-	c := Cluster{ID: "0123456789abcdef", Stage: Formed, Members: 0xbeef}
+	c := Cluster{ID: "0123456789abcdef", Stage: Formed}
 	for version, want := range map[string]string{
 		"0.1.0":                         "0.1.0",
 		"0.1.0+dirty":                   "0.1.0+dirty",
@@ -40,7 +55,7 @@ func TestClusterInVersion(t *testing.T) {
 		if err != nil || got.Cluster != c || got.Version != want {
 			t.Errorf("version %q: %+v, %v", version, got, err)
 		}
-		m.Cluster = Cluster{} // a member of a released version
+		m.Cluster = Cluster{} // as in a Gone
 		if got, err = DecodeMeta(m.Encode()); err != nil || got.Cluster.ID != "" || got.Version != version {
 			t.Errorf("version %q without a cluster: %+v, %v", version, got, err)
 		}
@@ -53,7 +68,7 @@ func TestClusterInVersion(t *testing.T) {
 }
 
 func TestInvite(t *testing.T) {
-	want := Invite{From: Cluster{ID: "0123456789abcdef", Stage: Formed}, To: Cluster{ID: "f123456789abcdef", Stage: Alone, Members: 7}, Addr: "192.0.2.1:7946"}
+	want := Invite{From: Cluster{ID: "0123456789abcdef", Stage: Formed}, To: Cluster{ID: "f123456789abcdef", Stage: Alone}, Addr: "192.0.2.1:7946"}
 	f, err := Open(want.Encode("a"))
 	if err != nil {
 		t.Fatal(err)

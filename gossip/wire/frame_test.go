@@ -33,7 +33,7 @@ func (b Batch) Encode(sender string) []byte {
 	for _, e := range b.Entries {
 		c.add(0, e)
 	}
-	return c.Encode(AllCapabilities, b.Seq, b.Stream, b.Session)
+	return c.Encode(b.Seq, b.Stream, b.Session)
 }
 
 func sampleBatch() Batch {
@@ -64,14 +64,13 @@ func samples() map[string][]byte {
 		"ask":        Ask{Nonce: 5, Kind: AskCopy, Body: EncodeCopyAsk("flows", []byte("key-0001"))}.Encode(sampleSender),
 		// In these, no two flags or numbers that follow each other are equal.
 		"stateask":   State{Nonce: 3, Reply: true}.Encode(sampleSender),
-		"askbuckets": Ask{Nonce: 5, Kind: AskBuckets, Body: EncodeBucketsAsk(AllCapabilities, flows)}.Encode(sampleSender),
+		"askbuckets": Ask{Nonce: 5, Kind: AskBuckets, Body: EncodeBucketsAsk(flows)}.Encode(sampleSender),
 		"askbucket":  Ask{Nonce: 5, Kind: AskBucket, Body: EncodeBucketAsk("flows", 4, 70_000)}.Encode(sampleSender),
 		"askkey":     Ask{Nonce: 5, Kind: AskInstallKey, Body: EncodeKeyAsk([]byte("0123456789abcdef"))}.Encode(sampleSender),
 		"askremove":  Ask{Nonce: 5, Kind: AskRemove, Body: EncodeRemoveAsk("host-b")}.Encode(sampleSender),
-		"askholds":   Ask{Nonce: 5, Kind: AskHoldings, Body: EncodeHoldingsAsk(true)}.Encode(sampleSender),
 		"answernone": Answer{Nonce: 5, Body: Copy{Evicted: true, Kernel: KernelValue{Read: true}}.Encode()}.Encode(sampleSender),
 		"answer":     Answer{Nonce: 5, Status: AnswerFailed, Reason: "no such map", Body: sampleBodies()["held"]}.Encode(sampleSender),
-		"invite":     Invite{From: Cluster{ID: "0123456789abcdef", Stage: Formed}, To: Cluster{ID: "fedcba9876543210", Stage: Alone, Members: 7}, Addr: "192.0.2.1:7946"}.Encode(sampleSender),
+		"invite":     Invite{From: Cluster{ID: "0123456789abcdef", Stage: Formed}, To: Cluster{ID: "fedcba9876543210", Stage: Alone}, Addr: "192.0.2.1:7946"}.Encode(sampleSender),
 		"metamember": Meta{Protocol: 1, Node: "host-a", BootID: "0123456789abcdef", Version: "v1.2.3", Cluster: Cluster{ID: "0123456789abcdef", Stage: Formed}}.Encode(),
 		"card":       Card{Seeds: []netip.AddrPort{netip.MustParseAddrPort("192.0.2.1:7946"), netip.MustParseAddrPort("[2001:db8::1]:1")}, Leads: []string{"host-b-0123456789abcdef"}, BySeed: true}.Encode(sampleSender),
 		"syncchunk":  SyncChunk{77, 3}.Encode(sampleSender),
@@ -81,7 +80,7 @@ func samples() map[string][]byte {
 	}
 }
 
-// wantGolden compares a message with its golden file. Members of released versions know these bytes,
+// wantGolden compares a message with its golden file. The last release knows these bytes,
 // so -update writes only the files that are missing.
 func wantGolden(t *testing.T, name string, message []byte) {
 	t.Helper()
@@ -199,7 +198,7 @@ func TestBatchRoundTrip(t *testing.T) {
 			t.Fatal(err)
 		}
 		for i, e := range decoded.(Batch).Entries {
-			if e.Compare(b.Entries[i]) != 0 || !bytes.Equal(e.Key, b.Entries[i].Key) || !e.SameContent(b.Entries[i]) {
+			if e.Compare(b.Entries[i]) != 0 || !bytes.Equal(e.Key, b.Entries[i].Key) {
 				t.Fatalf("entry %d is %+v, want %+v", i, e, b.Entries[i])
 			}
 		}

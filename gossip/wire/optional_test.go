@@ -79,7 +79,7 @@ func TestLaterFieldsAreSkipped(t *testing.T) {
 		check(name, body, func(body []byte) (any, error) { return decodeBody(name, body) })
 	}
 	check("meta", samples()["metazone"], func(body []byte) (any, error) { return DecodeMeta(body) })
-	check("askbuckets", EncodeBucketsAsk(AllCapabilities, flows), func(body []byte) (any, error) { return DecodeBucketsAsk(body) })
+	check("askbuckets", EncodeBucketsAsk(flows), func(body []byte) (any, error) { return DecodeBucketsAsk(body) })
 }
 
 // Skipping a deeply nested unknown field does not overflow the stack.

@@ -24,8 +24,8 @@ func TestOriginTravels(t *testing.T) {
 	}
 }
 
-// An earlier release saves the Origin of a newer member as an ordinary watermark. After an upgrade,
-// that watermark must not be sent as this store's Origin, or members that sync from this store
+// State of 0.3.0 or older can have the Origin of another member as an ordinary watermark.
+// That watermark must not be sent as this store's Origin, or members that sync from this store
 // would mistake older, deleted entries for new ones.
 func TestSavedOriginMarkIsNotSent(t *testing.T) {
 	w := &writer{}

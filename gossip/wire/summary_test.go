@@ -26,9 +26,6 @@ func TestSummariesRoundTrip(t *testing.T) {
 	wantDecoded(t, s, DecodeSummary)
 	wantDecoded(t, ask, DecodeSummariesAsk)
 	wantDecoded(t, answer, DecodeSummaries)
-	if stream, err := DecodeHoldingsAsk(ask.Encode()); !stream || err != nil {
-		t.Errorf("the query asks for a stream: %v, %v", stream, err)
-	}
 }
 
 func FuzzSummaries(f *testing.F) {

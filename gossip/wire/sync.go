@@ -147,9 +147,6 @@ func decodeSyncWant(r *reader) SyncWant {
 
 // SyncParts has the sums of the parts of some buckets. It asks for the fingerprints in those
 // parts whose sums differ.
-//
-// Sums and fingerprints only save bytes. Members that speak Protocol2 compute both in another way.
-// So they and others send each other all entries of a bucket that differs.
 type SyncParts struct {
 	Session
 	Chunk   int

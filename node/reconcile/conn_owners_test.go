@@ -82,7 +82,7 @@ func TestOwnExpiry(t *testing.T) {
 }
 
 // TestDropEvictedConnection lets an LRU map evict a connection of this host, and the member then
-// remove the entry from the store to save memory (LRU.Drop). Another host has used the connection
+// remove the entry from the store to save memory (LRU.drop). Another host has used the connection
 // meanwhile, and that use must win when it arrives.
 func TestDropEvictedConnection(t *testing.T) {
 	m := newMapOf(mapwatch.TypeLRUHash, Options{Deletes: FateOwn, OneHost: true, Expire: 2 * time.Hour, Kept: 30 * time.Second})
@@ -96,7 +96,7 @@ func TestDropEvictedConnection(t *testing.T) {
 	}
 	m.Stamps.SetWatermark(agingStart + int64(time.Minute))
 	old, _ := m.Store.Get(number(1))
-	m.LRU.Drop(old, agingStart)
+	m.LRU.drop(old, agingStart)
 	if e, _ := m.Store.Get(number(1)); !e.Deleted {
 		t.Fatalf("it is still there: %+v", e)
 	}

@@ -8,7 +8,7 @@ import (
 
 // completeMark is no node ID. A Progress has this mark if its store continues the entries of the
 // map's earlier layouts. Like any watermark, the mark passes only to a store that has received all
-// entries, also through released versions. None waits for a member that was never seen.
+// entries. No member waits for a member that was never seen.
 const completeMark = "(complete)"
 
 // MarkComplete notes that the store lacks no entry because of a change of the layout.

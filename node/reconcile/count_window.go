@@ -213,7 +213,7 @@ func (c *windowCPU) advance(counted bool) (due bool) {
 
 // Exchange updates entry, the list of numbers that this host publishes for the element. The first
 // half of the list has this host's total for each counter. The second half has the totals of about
-// a second before, which only members of earlier releases read.
+// a second before. Nothing reads them, but they are part of the stored and shared form.
 func (w *Window) Exchange(entry []uint64) {
 	n := len(w.fresh)
 	if w.own == nil {

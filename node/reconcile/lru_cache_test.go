@@ -105,9 +105,7 @@ func TestRewritesWithTimers(t *testing.T) {
 }
 
 // TestForgottenDrop lets a member offer an entry that was dropped from the store, after the drop's
-// tombstone has been collected. The answer must be a drop, not a delete. While a member of an
-// earlier release is present, there is no answer: the store takes the entry back, and the kernel
-// map does not get it.
+// tombstone has been collected. The answer must be a drop, not a delete.
 func TestForgottenDrop(t *testing.T) {
 	m, _ := overflow(100, 400)
 	now := agingStart + int64(time.Second)
@@ -115,19 +113,6 @@ func TestForgottenDrop(t *testing.T) {
 	old := crdt.Entry{Key: number(0), Value: number(0), Version: crdt.Version{Time: crdt.Timestamp{Wall: agingStart}, Member: "self"}}
 	if _, _, err := m.Receive(old, "other", false, now); !errors.Is(err, crdt.ErrDeleted) || !Dropped(m.LRU.TombstoneFor(old, now)) {
 		t.Errorf("%v, answered by %+v", err, m.LRU.TombstoneFor(old, now))
-	}
-	m.LRU.Cache.SetPeers(Peers{Filled: true, Living: 2, Earlier: true})
-	if _, won, err := m.Receive(old, "other", false, now); !won || err != nil {
-		t.Errorf("not taken back: %v", err)
-	}
-	// A member of an earlier release answers with an ordinary tombstone for a drop that it has
-	// collected.
-	held, _ := m.Store.Get(number(399))
-	if _, won, err := m.Receive(crdt.Entry{Key: number(399), Version: held.Version, Deleted: true}, "other", false, now); !won {
-		t.Errorf("the answer loses: %v", err)
-	}
-	if ops := m.apply(now); len(ops) > 0 {
-		t.Errorf("writes: %+v", ops)
 	}
 }
 
@@ -215,7 +200,7 @@ func TestUncollectedDrop(t *testing.T) {
 	m.Store.Progress().Update("self", now, now, nil, time.Hour, false)
 	old, _ := m.Store.Get(number(399))
 	old.Key, old.Value = number(399), number(399)
-	m.LRU.Drop(old, now)
+	m.LRU.drop(old, now)
 	m.spread()
 	m.Store.RaiseFloor(old.Version.Time.Wall, m.Busy)
 	if cur, _ := m.Store.Get(old.Key); !Dropped(cur) {
@@ -223,9 +208,5 @@ func TestUncollectedDrop(t *testing.T) {
 	}
 	if _, _, err := m.Receive(old, "other", false, now); !errors.Is(err, crdt.ErrDeleted) || !Dropped(m.LRU.TombstoneFor(old, now)) {
 		t.Errorf("%v, answered by %+v", err, m.LRU.TombstoneFor(old, now))
-	}
-	m.LRU.Cache.SetPeers(Peers{Filled: true, Living: 2, Earlier: true})
-	if _, _, err := m.Receive(old, "other", false, now); err != nil {
-		t.Errorf("%v: a member of an earlier release would delete its element", err)
 	}
 }

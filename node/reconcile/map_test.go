@@ -22,7 +22,7 @@ func TestExpireUndoesNothing(t *testing.T) {
 	m.Stamps.SetWatermark(now - int64(5*time.Second))
 	m.spread()
 	e, _ := m.Store.Get(number(1))
-	m.LRU.Drop(e, now)
+	m.LRU.drop(e, now)
 	if expired := m.spread(); len(expired) != 1 {
 		t.Fatalf("%d expired", len(expired))
 	}

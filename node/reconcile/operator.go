@@ -5,7 +5,7 @@ import "github.com/mapgossip/mapgossip/crdt"
 // An edit is a write that a person or a script requests of the agent.
 //
 // It is a local change that the kernel map does not have yet. The rules that undo a program's
-// changes do not apply, and its version has the present time. Members of every release therefore
+// changes do not apply, and its version has the present time. All members therefore
 // accept it, whoever owns the entry.
 
 // Effect is what an edit does to the entry of its key.

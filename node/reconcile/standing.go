@@ -21,13 +21,12 @@ func (b *Backlog) Standing(slot crdt.Slot, e crdt.Entry) Standing {
 	}
 	if b.keys.is(slot, flagRetained) {
 		// The entry was dropped from the store to save memory, and its element must stay in the
-		// kernel map. With Waiting or Older set, an earlier release would delete the element.
+		// kernel map.
 		return Standing{Outlived: true}
 	}
 	if u := b.unsettled.find(e.Key); u != nil && u.older != nil {
 		return Standing{Outlived: true, Older: []Content{*u.older}}
 	}
-	// An earlier release can read this Standing safely, because it ignores Outlived if Older is empty.
 	return Standing{Outlived: b.keys.alsoPreexisting(slot) && !b.keys.waits(slot)}
 }
 

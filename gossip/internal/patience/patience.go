@@ -183,8 +183,7 @@ func (m *Member) Answered(nonce uint64, byPacket bool) {
 	if byPacket {
 		m.measureLocked(q)
 	}
-	// If a packet gets its answer by TCP, the answer was large or the member runs an earlier release.
-	// That shows neither a delay nor silence.
+	// If a packet gets its answer by TCP, the answer was large. That shows neither a delay nor silence.
 	if byPacket || !q.repeated {
 		m.open = slices.Delete(m.open, i, i+1)
 	}

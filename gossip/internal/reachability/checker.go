@@ -58,7 +58,7 @@ type Member struct {
 	Late       bool  // The member answers packets, but too late for a ping. Rounds check it only while its path is suspect.
 	Stopped    bool  // The member shut down cleanly, and may restart.
 	LastFrame  int64 // LastFrame is the Config.Boot time of the member's latest message.
-	Link       Link  // Link is nil unless the member is alive and understands reports.
+	Link       Link  // Link is nil unless the member is alive.
 }
 
 func (m Member) host() netip.Addr {

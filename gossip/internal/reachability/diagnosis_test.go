@@ -20,7 +20,7 @@ func TestDiagnose(t *testing.T) {
 	}{
 		{"nothing is known yet", evidence{}, Diagnosis{}},
 		{"all passes", evidence{streams: transport.Pass, packets: true, theirs: well}, Diagnosis{}},
-		{"all passes, and the release of the other one tells nothing", evidence{streams: transport.Pass, packets: true}, Diagnosis{}},
+		{"all passes, and the other one has sent no report", evidence{streams: transport.Pass, packets: true}, Diagnosis{}},
 		{"a busy agent", evidence{streams: transport.Mute, packets: true, theirs: well}, Diagnosis{}},
 		{"all passes again, and the other one has not looked since", evidence{streams: transport.Pass, packets: true, theirs: &wire.Way{}}, Diagnosis{}},
 		{"TCP is dropped", evidence{streams: transport.Silent, packets: true, theirs: says(false, true)}, Diagnosis{Fault: NoStreams, Lost: Both}},

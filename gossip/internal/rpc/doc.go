@@ -14,6 +14,5 @@
 // while the sender still waits. That needs no common clock and nothing on disk: another member, or
 // another run of the receiver, has never issued the ticket.
 //
-// Start at rpc.go. command.go has the tickets, and compat.go the weaker check for releases without
-// tickets.
+// Start at rpc.go. command.go has the tickets.
 package rpc

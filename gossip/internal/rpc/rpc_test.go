@@ -23,8 +23,7 @@ type pipe struct {
 	err error
 }
 
-func (*pipe) LocalName() string               { return "a-0123456789abcdef" }
-func (*pipe) Capabilities() wire.Capabilities { return wire.AllCapabilities }
+func (*pipe) LocalName() string { return "a-0123456789abcdef" }
 
 func (p *pipe) SendAnswer(frame []byte, _ bool) error { return p.SendStream(frame) }
 
@@ -138,20 +137,17 @@ func TestFailedCallsAreForgotten(t *testing.T) {
 	})
 }
 
-// The lists of tickets and nonces are bounded, and keep the latest items.
-func TestMemoryOfCommandsIsBounded(t *testing.T) {
+// The list of tickets is bounded, and keeps the latest ones.
+func TestTicketsAreBounded(t *testing.T) {
 	var issued tickets
-	var seen legacyNonces
 	var last uint64
-	for nonce := range uint64(2 * maxLegacyNonces) {
-		if last = issued.issue(nonce, 0); !seen.add(last) {
-			t.Fatalf("ticket %d came twice", last)
-		}
+	for nonce := range uint64(2 * maxTickets) {
+		last = issued.issue(nonce, 0)
 	}
-	if len(issued.unused) != maxTickets || len(seen.seen) != maxLegacyNonces {
-		t.Errorf("%d tickets and %d nonces", len(issued.unused), len(seen.seen))
+	if len(issued.unused) != maxTickets {
+		t.Errorf("%d tickets", len(issued.unused))
 	}
-	if !issued.redeem(last, 0) || issued.redeem(last, 0) || seen.add(last) {
+	if !issued.redeem(last, 0) || issued.redeem(last, 0) {
 		t.Error("the latest command does not run exactly once")
 	}
 }

@@ -39,15 +39,14 @@ func (m *fakeMap) Read(_ context.Context, fn func(*crdt.Store)) error { fn(m.sto
 // recorder is a Link and a Repairer that counts its calls.
 type recorder struct{ packets, streams, lost, stalls atomic.Int32 }
 
-func (*recorder) LocalName() string               { return "a" }
-func (*recorder) Capabilities() wire.Capabilities { return wire.AllCapabilities }
-func (*recorder) RTT() time.Duration              { return 0 }
-func (*recorder) PacketCapacity() int             { return 1300 }
-func (r *recorder) SendPacket([]byte) error       { r.packets.Add(1); return nil }
-func (r *recorder) SendStream([]byte) error       { r.streams.Add(1); return nil }
-func (r *recorder) RumorsLost()                   { r.lost.Add(1) }
-func (r *recorder) RumorsStalled()                { r.stalls.Add(1) }
-func (*recorder) RumorsDrained()                  {}
+func (*recorder) LocalName() string         { return "a" }
+func (*recorder) RTT() time.Duration        { return 0 }
+func (*recorder) PacketCapacity() int       { return 1300 }
+func (r *recorder) SendPacket([]byte) error { r.packets.Add(1); return nil }
+func (r *recorder) SendStream([]byte) error { r.streams.Add(1); return nil }
+func (r *recorder) RumorsLost()             { r.lost.Add(1) }
+func (r *recorder) RumorsStalled()          { r.stalls.Add(1) }
+func (*recorder) RumorsDrained()            {}
 
 func newSender(t *testing.T) (*Sender, *recorder) {
 	r := new(recorder)

@@ -90,7 +90,7 @@ func TestContractPushPullFields(t *testing.T) {
 func TestContractPushPull(t *testing.T) {
 	for _, keys := range []*Keyring{nil, keyringOf(1)} {
 		virtual(t, func(t *testing.T, n *network) {
-			var editor cardEditor
+			var editor, answerer cardEditor
 			var dialed memberlist.Address
 			configA, configB := Config(cluster, keys), Config(cluster, keys)
 			for _, c := range []*memberlist.Config{configA, configB} {
@@ -100,23 +100,26 @@ func TestContractPushPull(t *testing.T) {
 				dialed = to
 				return &Stream{Conn: conn, Cluster: cluster, Keys: keys, MaxMembers: 2, Editor: &editor}
 			}}
+			configB.Transport = n.accepting(addrB, func(conn net.Conn) net.Conn {
+				return &Stream{Conn: conn, Cluster: cluster, Keys: keys, MaxMembers: 2, Editor: &answerer}
+			})
 			a, b := n.start("a", addrA, configA), n.start("b", addrB, configB)
 			n.join(a, JoinTarget("a call", addrB))
 			synctest.Wait()
 			list := func(name, addr string) PushPull {
-				return PushPull{Join: true, State: []byte("state"), Members: []Member{
+				return PushPull{Join: true, Card: []byte("card"), State: []byte("state"), Members: []Member{
 					{Name: name, Addr: nodeAt(addr).Addr, Port: 7946, Meta: []byte("meta"), Incarnation: 1, Vsn: []byte{1, 5, Protocol, 2, 4, 3}}}}
 			}
-			for _, got := range []*PushPull{&editor.out, &editor.in} {
+			for _, got := range []*PushPull{&answerer.in, &editor.in} {
 				for i := range got.Members {
 					got.Members[i].Addr = net.IP(got.Members[i].Addr).To4()
 				}
 			}
-			if got, want := []PushPull{editor.out, editor.in}, []PushPull{list("a", addrA), list("b", addrB)}; !reflect.DeepEqual(got, want) {
+			if got, want := []PushPull{answerer.in, editor.in}, []PushPull{list("a", addrA), list("b", addrB)}; !reflect.DeepEqual(got, want) {
 				t.Fatalf("keys: %t\ngot  %+v\nwant %+v", keys != nil, got, want)
 			}
-			if m := editor.in.Members[0]; !m.Alive() || m.Protocol() != 3 {
-				t.Errorf("%+v is not alive with protocol 3", m)
+			if m := editor.in.Members[0]; !m.Alive() {
+				t.Errorf("%+v is not alive", m)
 			}
 			if a.NumMembers() != 2 || b.NumMembers() != 2 || dialed != (memberlist.Address{Name: "a call", Addr: addrB}) {
 				t.Errorf("%d and %d members after a join at %+v", a.NumMembers(), b.NumMembers(), dialed)

@@ -4,7 +4,7 @@
 //
 // The package describes memberlist v0.7.0, and knows nothing of members, maps or entries. The tests in
 // contract_test.go run the real memberlist, and fail if an upgrade changes anything described here.
-// Members of earlier releases keep sending the old bytes, so a changed byte needs a second decoder,
+// Members of the last release keep sending the old bytes, so a changed byte needs a second decoder,
 // not a new constant.
 //
 // Start reading at message.go, which has the layout of messages.
@@ -13,7 +13,7 @@
 //	packet.go    frames in packets, without memberlist's goroutines and queue
 //	alive.go     this member's alive message, without memberlist's queue
 //	frame.go     frames in sealed streams, without memberlist's copies
-//	pushpull.go  reading and editing the list of members in a stream
+//	pushpull.go  reading the list of members in a stream, and adding a card
 //	keyring.go   keys that can change while memberlist uses them
 //	seal.go      memberlist's encryption, and a second seal around it
 //	config.go    settings and timers

@@ -15,7 +15,7 @@ func frameSizes() []int { return []int{1, 200, 40_000, 200_000, 2 * maxPooledByt
 
 func frameOfSize(n int) []byte { return bytes.Repeat([]byte("a frame"), n/7+1)[:n] }
 
-// unsealOnly opens streams as earlier releases do: memberlist gets every frame, because no stream is
+// unsealOnly only removes the seal from streams: memberlist gets every frame, because no stream is
 // of the cluster that OpenStream expects.
 func unsealOnly(keys *Keyring) func(net.Conn) net.Conn {
 	return func(conn net.Conn) net.Conn { return keys.OpenStream(conn, "no cluster", nil) }

@@ -33,8 +33,7 @@ func packetOf(t *testing.T, frame []byte, cluster string, keys *Keyring) (packet
 	return packet
 }
 
-// memberlist decodes the packets that PacketWith builds. Earlier releases read all packets through
-// memberlist.
+// memberlist decodes the packets that PacketWith builds.
 func TestPacketWith(t *testing.T) {
 	one, two := bytes.Repeat([]byte{1}, 16), bytes.Repeat([]byte{2}, 32)
 	first, _ := NewKeyring([][]byte{one})

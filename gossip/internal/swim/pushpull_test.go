@@ -18,13 +18,12 @@ type pipe struct {
 func (p *pipe) Read(b []byte) (int, error)  { return p.in.Read(b) }
 func (p *pipe) Write(b []byte) (int, error) { return p.out.Write(b) }
 
-// cardEditor changes each push/pull by adding a Card, so that memberlist has to decode the output
+// cardEditor adds a Card to each outbound push/pull, so that memberlist has to decode the output
 // of Encode.
-type cardEditor struct{ in, out PushPull } // in and out keep the messages from before the edit.
+type cardEditor struct{ in PushPull }
 
-func (e *cardEditor) Inbound(m *PushPull) bool  { e.in, m.Card = *m, []byte("card"); return true }
-func (e *cardEditor) EditsOutbound() bool       { return true }
-func (e *cardEditor) Outbound(m *PushPull) bool { e.out, m.Card = *m, []byte("card"); return true }
+func (e *cardEditor) Inbound(m *PushPull) error { e.in = *m; return nil }
+func (e *cardEditor) Card() []byte              { return []byte("card") }
 
 // With several keys, any message can look like a push/pull under a wrong key. Stream must still
 // edit only the real push/pulls.
@@ -56,8 +55,10 @@ func TestManyKeys(t *testing.T) {
 		}
 		list := ambiguous((&PushPull{Members: []Member{{Name: "a"}}}).Encode(), by, other)
 		p.in.Write(list)
-		if got, err := io.ReadAll(&Stream{Conn: p, Keys: keys, MaxMembers: 1, Editor: new(cardEditor)}); err != nil || bytes.Equal(got, list) {
-			t.Errorf("key %d: a list was not translated: %v", by[0], err)
+		var editor cardEditor
+		got, err := io.ReadAll(&Stream{Conn: p, Keys: keys, MaxMembers: 1, Editor: &editor})
+		if err != nil || !bytes.Equal(got, list) || len(editor.in.Members) != 1 {
+			t.Errorf("key %d: the editor saw %+v: %v", by[0], editor.in, err)
 		}
 	}
 }

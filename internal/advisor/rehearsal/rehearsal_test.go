@@ -393,7 +393,7 @@ func TestNoEvidence(t *testing.T) {
 	for want, prepare := range map[string]func(*fakeView){
 		"0 of 0 entries; ? empty":  func(v *fakeView) { v.add(t, "flows", 0, "") },
 		"0 of 0 entries":           func(v *fakeView) { v.add(t, "flows", 0, "").merge(t, entry("here", 1, 1)) },
-		"1 of 1 entries; ? member": func(v *fakeView) { v.add(t, "flows", 1, ""); v.surveyErr = gossip.ErrEarlierRelease },
+		"1 of 1 entries; ? member": func(v *fakeView) { v.add(t, "flows", 1, ""); v.surveyErr = gossip.ErrNotAlive },
 		"0 of 0 entries; 0 program flows; ? empty": func(v *fakeView) {
 			v.add(t, "flows", 0, "")
 			v.findings = finding.List{{Map: "flows", Kind: finding.UnusedMap, Severity: finding.Harmful}}

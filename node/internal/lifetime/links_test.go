@@ -113,8 +113,8 @@ func keepsAfterCut(t *testing.T, apply node.Apply) {
 	}
 }
 
-// TestKeepsForOthers moves a connection to a member that lacks the option "keeps", as members of
-// earlier versions do. The other members have the option, and must keep the whole connection.
+// TestKeepsForOthers moves a connection to a member that lacks the option "keeps".
+// The other members have the option, and must keep the whole connection.
 // Neither expiry nor their programs' cleanup may remove a part.
 func TestKeepsForOthers(t *testing.T) {
 	need.Long(t)
