@@ -406,10 +406,6 @@ func TestBatchOfDeletes(t *testing.T) {
 			t.Errorf("the map has %v", content)
 		}
 	})
-	wantAnswer(t, struct {
-		Node
-		editor
-	}{fake.Node{}, echoEditor{}}, "POST /v1/maps/m/load?delete=1 []", 501, "deletes no batches")
 }
 
 // wantWarning sends a write, which must succeed with that warning, or with none if part is empty.

@@ -17,6 +17,7 @@ import (
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/btf"
 
+	"github.com/mapgossip/mapgossip/internal/garbage"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/test/need"
 )
@@ -118,7 +119,7 @@ func (b *convertBench) measure(f func()) (seconds, peak float64) {
 //	x-start-...    the same for a stop, and a start that converts
 //	ms-held-up     the longest write to another map during the conversion
 func BenchmarkConvert(b *testing.B) {
-	go LimitGarbage(b.Context()) // The agent does so, too.
+	go garbage.Limit(b.Context()) // The agent does so, too.
 	members := []string{"tenant", "limit", "until"}
 	host := &convertBench{natBench: natBench{b, need.BPFFS(b)}, stateDir: b.TempDir()}
 	host.pin("other", ebpf.Hash, 4, 4, 1)

@@ -21,7 +21,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node"
-	"github.com/mapgossip/mapgossip/node/state"
+	"github.com/mapgossip/mapgossip/state"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 

@@ -14,7 +14,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
-	"github.com/mapgossip/mapgossip/node/state"
+	"github.com/mapgossip/mapgossip/state"
 	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )

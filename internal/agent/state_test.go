@@ -9,7 +9,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/config"
 	"github.com/mapgossip/mapgossip/node"
-	"github.com/mapgossip/mapgossip/node/state"
+	"github.com/mapgossip/mapgossip/state"
 )
 
 func TestDefaultStateOfAnotherMemberIsRefused(t *testing.T) {

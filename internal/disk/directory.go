@@ -11,8 +11,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/mapgossip/mapgossip/node/state"
-	"github.com/mapgossip/mapgossip/node/state/fakefs"
+	"github.com/mapgossip/mapgossip/state"
+	"github.com/mapgossip/mapgossip/state/fakefs"
 )
 
 // Check returns an error if the directory cannot be created or locked, or if its disk stalls. It

@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/mapgossip/mapgossip/node/state"
+	"github.com/mapgossip/mapgossip/state"
 )
 
 func TestCheckOfMissingDirectory(t *testing.T) {

@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
-	"github.com/mapgossip/mapgossip/node/state"
-	"github.com/mapgossip/mapgossip/node/state/fakefs"
+	"github.com/mapgossip/mapgossip/state"
+	"github.com/mapgossip/mapgossip/state/fakefs"
 )
 
 func configOn(d *fakefs.Disk) Config {

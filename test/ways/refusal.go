@@ -16,7 +16,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
-	"github.com/mapgossip/mapgossip/node/state/fakefs"
+	"github.com/mapgossip/mapgossip/state/fakefs"
 )
 
 // errNotSupp is ENOTSUPP, an internal error of the kernel that bpf(2) returns.

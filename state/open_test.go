@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/mapgossip/mapgossip/node/state"
-	"github.com/mapgossip/mapgossip/node/state/fakefs"
+	"github.com/mapgossip/mapgossip/state"
+	"github.com/mapgossip/mapgossip/state/fakefs"
 )
 
 // TestLaterFormat: Open refuses files of a later format, and leaves them as they are.

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/mapgossip/mapgossip/node/state"
+	"github.com/mapgossip/mapgossip/state"
 )
 
 var update = flag.Bool("update", false, "write testdata/format.txt anew")

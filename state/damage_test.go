@@ -4,7 +4,7 @@ import (
 	"maps"
 	"testing"
 
-	"github.com/mapgossip/mapgossip/node/state/fakefs"
+	"github.com/mapgossip/mapgossip/state/fakefs"
 	"github.com/mapgossip/mapgossip/test/need"
 )
 

@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/mapgossip/mapgossip/crdt"
-	"github.com/mapgossip/mapgossip/node/state"
+	"github.com/mapgossip/mapgossip/state"
 )
 
 func benchDir(b *testing.B, path string) (*state.Dir, *state.Saved) {

@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"github.com/mapgossip/mapgossip/crdt"
-	"github.com/mapgossip/mapgossip/node/state"
-	"github.com/mapgossip/mapgossip/node/state/fakefs"
+	"github.com/mapgossip/mapgossip/state"
+	"github.com/mapgossip/mapgossip/state/fakefs"
 )
 
 var identity = state.Identity{Node: "a", Cluster: "test"} // never written to

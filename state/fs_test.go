@@ -11,8 +11,8 @@ import (
 	"testing"
 
 	"github.com/mapgossip/mapgossip/crdt"
-	"github.com/mapgossip/mapgossip/node/state"
-	"github.com/mapgossip/mapgossip/node/state/fakefs"
+	"github.com/mapgossip/mapgossip/state"
+	"github.com/mapgossip/mapgossip/state/fakefs"
 )
 
 // TestFS runs the same tests on the real directory and on the one in memory.

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/mapgossip/mapgossip/node/state"
+	"github.com/mapgossip/mapgossip/state"
 )
 
 // FuzzOpen opens a directory with any snapshot and any two journals. Open must

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/mapgossip/mapgossip/crdt"
-	"github.com/mapgossip/mapgossip/node/state"
+	"github.com/mapgossip/mapgossip/state"
 )
 
 func entryAt(wall int64, key, value string) crdt.Entry {
