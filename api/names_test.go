@@ -17,6 +17,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/inspect"
 	"github.com/mapgossip/mapgossip/internal/overview"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 func httptestRequest(t *testing.T, method, path string) *http.Request {
@@ -48,7 +49,7 @@ func TestNames(t *testing.T) {
 		{"/v1/maps/NAME/entries, a line", node.Entry{}},
 		{"/v1/maps/NAME/entries/KEY", node.Entry{}},
 		{"/v1/maps/NAME/entries/KEY/members", Copies{}},
-		{"/v1/maps/NAME/search", inspect.Page{}},
+		{"/v1/maps/NAME/search", status.Page{}},
 		{"/v1/maps/NAME/watch, an event", node.Change{}},
 		{"/v1/maps/NAME/entries?typed=1, a line", inspect.TypedEntry{}},
 		{"/v1/maps/NAME/watch?typed=1, an event", inspect.TypedChange{}},

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/api/fake"
-	"github.com/mapgossip/mapgossip/internal/inspect"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 func screens() []screen {
@@ -55,7 +55,7 @@ func sickFake() *agentFake {
 		{Node: "lb-1", Self: true, Entry: &newest}, {Node: "lb-2", Entry: &other}, {Node: "lb-3"}, {Node: "lb-4", Entry: &gone}, {Node: "lb-7", Error: "no answer within 3 s"},
 	}
 	a.held["flows/0x0a000001"] = []node.Copy{{Node: "lb-1", Self: true, Entry: &newest}, {Node: "lb-2", Entry: &newest}}
-	a.page = inspect.Page{Entries: []node.Entry{newest}, Matches: 1}
+	a.page = status.Page{Entries: []node.Entry{newest}, Matches: 1}
 	found := entryOf("lb-2", "0304", time.Second) // found late, and yet older than any change
 	found.Found, found.Logical = true, 2357843295
 	a.held["flows/found"] = []node.Copy{{Node: "lb-1", Self: true, Entry: &newest}, {Node: "lb-2", Entry: &found}}
@@ -80,7 +80,7 @@ func wellFake() *agentFake {
 	a := &agentFake{status: fake.Well()}
 	a.status.Encrypted = true
 	e := entryOf("lb-2", "0102", 3*time.Second)
-	a.page = inspect.Page{Entries: []node.Entry{e}, Matches: 1}
+	a.page = status.Page{Entries: []node.Entry{e}, Matches: 1}
 	a.held = map[string][]node.Copy{"flows/0x0a000001": {{Node: "lb-1", Self: true, Entry: &e}, {Node: "lb-2", Entry: &e}}}
 	for name, other := range map[string]string{"lb-1": "lb-2", "lb-2": "lb-1"} {
 		a.views = append(a.views, node.View{Node: name, Self: name == "lb-1",

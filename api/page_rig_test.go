@@ -27,9 +27,9 @@ import (
 
 	"github.com/mapgossip/mapgossip/api/fake"
 	"github.com/mapgossip/mapgossip/internal/finding"
-	"github.com/mapgossip/mapgossip/internal/inspect"
 	"github.com/mapgossip/mapgossip/internal/overview"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // screenshotsVariable names a directory for screenshots.
@@ -43,7 +43,7 @@ type agentFake struct {
 	views  []node.View
 	held   map[string][]node.Copy // by map/key; other keys are malformed
 	follow []node.Change          // told to who follows a map
-	page   inspect.Page           // the answer to every search
+	page   status.Page            // the answer to every search
 	maps   http.Handler           // if set, it answers all paths below /v1/maps/
 
 	mu    sync.Mutex

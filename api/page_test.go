@@ -15,6 +15,7 @@ import (
 	"github.com/mapgossip/mapgossip/api/fake"
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/overview"
+	"github.com/mapgossip/mapgossip/internal/phrase"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 )
@@ -289,8 +290,8 @@ func TestPageWords(t *testing.T) {
 	p := openTab(t, chromium(t), screens()[0], origin)
 	for _, d := range []time.Duration{0, 850 * time.Microsecond, time.Millisecond, 1240 * time.Microsecond, 12400 * time.Microsecond, 999 * time.Millisecond, 3 * time.Second, 3440 * time.Millisecond, 12 * time.Second,
 		time.Minute, 125 * time.Second, 10 * time.Minute, time.Hour, 3*time.Hour + 2*time.Minute, 24 * time.Hour, 99 * time.Hour, -2500 * time.Millisecond} {
-		if got := eval[string](p, fmt.Sprintf(`import('/page/text.js').then(m => m.rounded(%g))`, float64(d)/float64(time.Millisecond))); got != Rounded(d) {
-			t.Errorf("%s: the page says %q, the commands %q", d, got, Rounded(d))
+		if got := eval[string](p, fmt.Sprintf(`import('/page/text.js').then(m => m.rounded(%g))`, float64(d)/float64(time.Millisecond))); got != phrase.Rounded(d) {
+			t.Errorf("%s: the page says %q, the commands %q", d, got, phrase.Rounded(d))
 		}
 	}
 	if got := eval[string](p, `import('/page/text.js').then(m => [0, 0.25, 0.5, 0.75, 1, 2.5, 7.5, 25].map(m.number).join(' '))`); got != "0 0.25 0.5 0.75 1 2.5 7.5 25" {

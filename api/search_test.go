@@ -14,8 +14,8 @@ import (
 
 	"github.com/mapgossip/mapgossip/api/fake"
 	"github.com/mapgossip/mapgossip/gossip/simnet"
-	"github.com/mapgossip/mapgossip/internal/inspect"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/node/status"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
@@ -30,7 +30,7 @@ func TestSearch(t *testing.T) {
 			c.nodes[i%2].write(t, 119-i, i%4)
 		}
 		pass(5 * time.Second)
-		search := func(n *clusterNode, query string, offset, entries, matches, first int) (page inspect.Page) {
+		search := func(n *clusterNode, query string, offset, entries, matches, first int) (page status.Page) {
 			t.Helper()
 			w := get(t, n.Node, http.MethodGet, "/v1/maps/flows/search?"+query)
 			if err := json.Unmarshal(w.Body.Bytes(), &page); err != nil || page.Offset != offset || len(page.Entries) != entries ||
@@ -83,7 +83,7 @@ func TestSearchWithFields(t *testing.T) {
 		}
 		pass(5 * time.Second)
 		key := func(flow, ifindex uint32) string { return hex.EncodeToString(nodetest.ConntrackKey(flow, ifindex)) }
-		search := func(h *nodetest.FieldHost, query string, want ...string) (page inspect.Page) {
+		search := func(h *nodetest.FieldHost, query string, want ...string) (page status.Page) {
 			t.Helper()
 			w := get(t, struct{ *node.Node }{h.Node}, http.MethodGet, "/v1/maps/flows/search?"+query)
 			err := json.Unmarshal(w.Body.Bytes(), &page)

@@ -12,6 +12,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/keytext"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // readSwitch returns the value of a parameter that is 0 or 1. For another value it answers 400, and ok is false.
@@ -122,7 +123,7 @@ func (f *form) difference(ctx context.Context, d *node.Difference) (any, error) 
 }
 
 // page returns p itself, or its typed form.
-func (f *form) page(ctx context.Context, p *inspect.Page) (any, error) {
+func (f *form) page(ctx context.Context, p *status.Page) (any, error) {
 	if !f.typed {
 		return p, nil
 	}

@@ -39,6 +39,10 @@ type (
 	Fault = option.Fault
 )
 
+// HostFacts is what Config.Host returns.
+// See [github.com/mapgossip/mapgossip/node/option.HostFacts].
+type HostFacts = option.HostFacts
+
 // The values of the options that have choices.
 const (
 	DirectionBoth    = option.DirectionBoth
@@ -104,4 +108,62 @@ type (
 	// Role says what this host does with a map that has ApplyTakeover.
 	// See [github.com/mapgossip/mapgossip/node/status.Role].
 	Role = status.Role
+)
+
+// The roles of a host.
+const (
+	RoleActive  = status.RoleActive  // it carries the traffic: the map is like any other
+	RoleStandby = status.RoleStandby // entries of other members wait until it is active
+)
+
+// The results of queries. The JSON names are a contract.
+type (
+	// Entry is what one member has of a key.
+	// See [github.com/mapgossip/mapgossip/node/status.Entry].
+	Entry = status.Entry
+	// KernelValue is what a kernel map holds for a key.
+	// See [github.com/mapgossip/mapgossip/node/status.KernelValue].
+	KernelValue = status.KernelValue
+	// Copy is one member's answer to Node.Copies.
+	// See [github.com/mapgossip/mapgossip/node/status.Copy].
+	Copy = status.Copy
+	// Difference is a key of which two members have different entries.
+	// See [github.com/mapgossip/mapgossip/node/status.Difference].
+	Difference = status.Difference
+	// Change is one change of a map, as it happens.
+	// See [github.com/mapgossip/mapgossip/node/status.Change].
+	Change = status.Change
+	// Writer says who made a local change.
+	// See [github.com/mapgossip/mapgossip/node/status.Writer].
+	Writer = status.Writer
+	// View is what one member says of its maps and of the other members.
+	// See [github.com/mapgossip/mapgossip/node/status.View].
+	View = status.View
+	// MapView is one map of a View.
+	// See [github.com/mapgossip/mapgossip/node/status.MapView].
+	MapView = status.MapView
+	// MemberView is one other member of a View.
+	// See [github.com/mapgossip/mapgossip/node/status.MemberView].
+	MemberView = status.MemberView
+	// Observation is what the metrics report.
+	// See [github.com/mapgossip/mapgossip/node/status.Observation].
+	Observation = status.Observation
+	// Rehearsal says what would become of the connections of another host if that died now.
+	// See [github.com/mapgossip/mapgossip/node/status.Rehearsal].
+	Rehearsal = status.Rehearsal
+	// Obstacle is a reason why connections would not survive a failover.
+	// See [github.com/mapgossip/mapgossip/node/status.Obstacle].
+	Obstacle = status.Obstacle
+	// Question is a reason why a rehearsal cannot tell.
+	// See [github.com/mapgossip/mapgossip/node/status.Question].
+	Question = status.Question
+	// Survey is a member's description of its kernel maps.
+	// See [github.com/mapgossip/mapgossip/node/status.Survey].
+	Survey = status.Survey
+)
+
+// The origins of a Change.
+const (
+	OriginLocal  = status.OriginLocal
+	OriginRemote = status.OriginRemote
 )

@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
-	"github.com/mapgossip/mapgossip/internal/advisor/rehearsal"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/node/status"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
@@ -69,7 +69,7 @@ func TestProfileFileReload(t *testing.T) {
 			}
 			nodetest.Pass(30 * time.Second)
 			all, err := b.Rehearse(t.Context(), "")
-			if err != nil || len(all) != 1 || slices.ContainsFunc(all[0].Questions, func(q rehearsal.Question) bool { return q.Kind == rehearsal.KindIdle }) != step.asks {
+			if err != nil || len(all) != 1 || slices.ContainsFunc(all[0].Questions, func(q node.Question) bool { return q.Kind == status.QuestionIdle }) != step.asks {
 				t.Errorf("%+v: %+v, %v", step, all, err)
 			}
 		}

@@ -11,7 +11,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
@@ -87,7 +86,7 @@ func wantProgram(t *testing.T, h *nodetest.Host, wantFit bool) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if fit, reasons := api.Fit(s); fit != wantFit || !s.InSync {
+	if fit, reasons := finding.Fit(s, nil); fit != wantFit || !s.InSync {
 		t.Fatalf("fit: %t, because %q; in sync: %t", fit, reasons, s.InSync)
 	}
 	ofMap := "/fitz?map=" + s.Maps[0].Name

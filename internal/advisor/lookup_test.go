@@ -9,6 +9,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/host"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	"github.com/mapgossip/mapgossip/node/option"
 	_ "github.com/mapgossip/mapgossip/test/raceproc"
 )
 
@@ -30,7 +31,7 @@ func TestSuggestLooksUpReferences(t *testing.T) {
 				time.Sleep(time.Second + time.Microsecond)
 			}
 		}()
-		view := host.NewView(func(bool) (host.Facts, error) { return host.Facts{Monotonic: time.Since(booted)}, nil }, time.Now)
+		view := host.NewView(func(bool) (option.HostFacts, error) { return option.HostFacts{Monotonic: time.Since(booted)}, nil }, time.Now)
 		all, err := Suggest(t.Context(), kernel, view, []string{"/sys/fs/bpf/nat/"}, "", 21*time.Second)
 		if err != nil {
 			t.Fatal(err)

@@ -127,7 +127,11 @@ func TestExampleConfigFile(t *testing.T) {
 			t.Errorf("%s lacks %s", example, name)
 		}
 	}
-	for _, option := range append(node.OptionNames(), "fields", "types") {
+	names := []string{"fields", "types"}
+	for _, o := range node.Options() {
+		names = append(names, o.Name)
+	}
+	for _, option := range names {
 		if !bytes.Contains(all, []byte(" "+option+": ")) {
 			t.Errorf("%s lacks the option %s of a map", example, option)
 		}

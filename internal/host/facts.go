@@ -9,22 +9,12 @@ import (
 	"github.com/mapgossip/mapgossip/internal/netif"
 	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/option"
 )
-
-// Facts describes a host as its BPF programs see it. Host-specific fields of maps are translated
-// with these values.
-type Facts struct {
-	Monotonic         time.Duration     // CLOCK_MONOTONIC now: bpf_ktime_get_ns
-	Interfaces        map[string]int    // the index of each network interface, by name
-	HardwareAddresses map[string][]byte // the hardware address of each interface, by name
-	SecondNames       map[string]int    // the index of each interface, by alternative name (altname)
-	Hz                int               // jiffies per second, or 0 if unknown
-	Jiffies           uint64            // the current value of bpf_jiffies64
-}
 
 // Read returns the facts of this host. It reads jiffies only on request, because that takes a fifth
 // of a second and CAP_BPF.
-func Read(jiffies bool) (f Facts, err error) {
+func Read(jiffies bool) (f option.HostFacts, err error) {
 	links, err := netif.List()
 	if err != nil {
 		return f, fmt.Errorf("list network interfaces: %w", err)
@@ -53,7 +43,7 @@ func Read(jiffies bool) (f Facts, err error) {
 
 // ethernet maps each Ethernet address to the name of its interface, as
 // schema.Host.HardwareAddresses requires.
-func (f Facts) ethernet() map[string]string {
+func ethernet(f option.HostFacts) map[string]string {
 	names := make(map[string]string)
 	for name, address := range f.HardwareAddresses {
 		if schema.HardwareRow(name, address).Number != 0 {

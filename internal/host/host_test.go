@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/node/option"
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
@@ -18,7 +19,7 @@ func TestJiffiesInContainer(t *testing.T) {
 	need.Root(t)
 	need.BPF(t)
 	type result struct {
-		Facts
+		option.HostFacts
 		err error
 	}
 	done := make(chan result, 1)
@@ -29,7 +30,7 @@ func TestJiffiesInContainer(t *testing.T) {
 			func() error { return unix.Unshare(unix.CLONE_FS | unix.CLONE_NEWNS) },
 			func() error { return unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, "") },
 			func() error { return unix.Mount("/dev/null", "/proc/timer_list", "", unix.MS_BIND, "") },
-			func() (err error) { r.Facts, err = Read(true); return err },
+			func() (err error) { r.HostFacts, err = Read(true); return err },
 		} {
 			if r.err = step(); r.err != nil {
 				break
@@ -43,7 +44,7 @@ func TestJiffiesInContainer(t *testing.T) {
 	}
 	// At boot, Linux sets jiffies to five minutes before the lower 32 bits wrap (INITIAL_JIFFIES).
 	if began := int64(r.Jiffies) - 1<<32 + 300*int64(r.Hz); r.Hz == 0 || began < 0 || float64(began) > r.Monotonic.Seconds()*float64(r.Hz)+1 {
-		t.Errorf("%+v, so the host had counted %d jiffies", r.Facts, began)
+		t.Errorf("%+v, so the host had counted %d jiffies", r.HostFacts, began)
 	}
 }
 
@@ -52,7 +53,7 @@ func TestSecondNames(t *testing.T) {
 	need.Root(t)
 	need.Programs(t, "ip")
 	type result struct {
-		Facts
+		option.HostFacts
 		said []byte
 		err  error
 	}
@@ -62,7 +63,7 @@ func TestSecondNames(t *testing.T) {
 		var r result
 		if r.err = unix.Unshare(unix.CLONE_NEWNET); r.err == nil {
 			if r.said, r.err = exec.Command("ip", "link", "property", "add", "dev", "lo", "altname", "wan0", "altname", "a-name-of-22-characters").CombinedOutput(); r.err == nil {
-				r.Facts, r.err = Read(false)
+				r.HostFacts, r.err = Read(false)
 			}
 		}
 		done <- r

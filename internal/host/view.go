@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/node/option"
 )
 
 const (
@@ -30,7 +31,7 @@ const (
 // View holds the host facts that translation currently uses. It is safe for concurrent use, except
 // that only the event loop may call FollowClocks, Earlier, ForgetEarlier, Save and Resume.
 type View struct {
-	read      func(jiffies bool) (Facts, error)
+	read      func(jiffies bool) (option.HostFacts, error)
 	monotonic func() (time.Duration, error)
 	now       func() time.Time
 	host      atomic.Pointer[schema.Host]
@@ -43,7 +44,7 @@ type View struct {
 
 // NewView returns a View of the facts that read returns, or of this host if read is nil. now is the
 // wall clock.
-func NewView(read func(jiffies bool) (Facts, error), now func() time.Time) *View {
+func NewView(read func(jiffies bool) (option.HostFacts, error), now func() time.Time) *View {
 	if read == nil {
 		return &View{read: Read, monotonic: Monotonic, now: now}
 	}
@@ -148,7 +149,7 @@ func (v *View) Begin(jiffies bool) error {
 		next.Jiffies = f.Jiffies - uint64(f.Monotonic.Seconds()*float64(f.Hz))
 	}
 	next.Interfaces, _ = next.Interfaces.Update(f.Interfaces, f.SecondNames)
-	next.HardwareAddresses = f.ethernet()
+	next.HardwareAddresses = ethernet(f)
 	v.host.Store(next)
 	v.readAt = v.now()
 	return nil
@@ -171,7 +172,7 @@ func (v *View) ReadInterfaces() {
 		return
 	}
 	next.Interfaces = known
-	next.HardwareAddresses = f.ethernet()
+	next.HardwareAddresses = ethernet(f)
 	v.host.Store(&next)
 }
 

@@ -19,7 +19,7 @@ var key = []byte("a key...")
 // open opens the map at pin.
 func open(t *testing.T, kernel mapwatch.Kernel, options option.MapOptions) (*Opener, option.Parsed, Map) {
 	t.Helper()
-	facts := func(bool) (host.Facts, error) { return host.Facts{}, nil }
+	facts := func(bool) (option.HostFacts, error) { return option.HostFacts{}, nil }
 	o := &Opener{Kernel: kernel, View: host.NewView(facts, time.Now), Member: "self"}
 	c := option.Parse(option.MapConfig{Name: "flows", Target: pin, MapOptions: options})
 	m, err := o.Open(c)

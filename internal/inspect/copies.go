@@ -9,15 +9,8 @@ import (
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/keytext"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/status"
 )
-
-// Copy is one member's entry for a key. The JSON names are a contract.
-type Copy struct {
-	Node  string `json:"node"`
-	Self  bool   `json:"self"`
-	Error string `json:"error"` // Error says why the member gave no usable answer.
-	Entry *Entry `json:"entry"` // Entry is nil if the member does not have the key.
-}
 
 // A Lookup is a snapshot of one key on this member: its entry in the store, and its element in the
 // kernel map.
@@ -32,15 +25,15 @@ type Lookup struct {
 }
 
 // Entry formats the snapshot. It returns nil if neither the store nor the kernel map has the key.
-func (l Lookup) Entry() *Entry { return l.printer().copy(l.Key, l.Own) }
+func (l Lookup) Entry() *status.Entry { return l.printer().copy(l.Key, l.Own) }
 
 // Copies returns the Copy of this member, whose node ID is self, and then a Copy for each other
 // member's answer. layouts is the result of gossip.Cluster.Layouts for this map.
-func (l Lookup) Copies(self string, answers []gossip.Answer[gossip.Copy], layouts []gossip.Layout) []Copy {
+func (l Lookup) Copies(self string, answers []gossip.Answer[gossip.Copy], layouts []gossip.Layout) []status.Copy {
 	p := l.printer()
-	all := []Copy{{Node: self, Self: true, Entry: p.copy(l.Key, l.Own)}}
+	all := []status.Copy{{Node: self, Self: true, Entry: p.copy(l.Key, l.Own)}}
 	for _, a := range answers {
-		c := Copy{Node: a.Node}
+		c := status.Copy{Node: a.Node}
 		err := a.Err
 		if err == nil {
 			err = fits(l.Shape, a.Value)

@@ -12,17 +12,8 @@ import (
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/reconcile"
+	"github.com/mapgossip/mapgossip/node/status"
 )
-
-// Difference is a key for which two members have different entries, or whose entry is missing from
-// one member's kernel map (Entry.Pending, Entry.Evicted). The JSON names are a contract.
-type Difference struct {
-	Key     string `json:"key"`
-	KeyText string `json:"key_text"`
-	Here    *Entry `json:"here"`  // Here is nil if this member has no entry.
-	There   *Entry `json:"there"` // There is nil if the other member has no entry.
-	Newer   string `json:"newer"` // Newer names the entry that will win: "here" or "there", or "" if both are equal.
-}
 
 var errAnotherMap = errors.New("the map was replaced by one of another shape; compare again")
 
@@ -31,7 +22,7 @@ const diffKeys = 1024
 
 // Diff calls fn with each difference between this member's map and another member's, which x queries. Differences come in no
 // particular order, and a recent write may differ only because it is still in flight. fn may block. See also node.Node.Diff.
-func Diff(ctx context.Context, from Source, x *gossip.Comparison, member string, fn func(Difference) error) error {
+func Diff(ctx context.Context, from Source, x *gossip.Comparison, member string, fn func(status.Difference) error) error {
 	d := diff{from: from, fn: fn, p: printer{mapName: from.Name()}}
 	var digests []uint64
 	if err := from.Read(ctx, func(m Map) error {
@@ -55,7 +46,7 @@ func Diff(ctx context.Context, from Source, x *gossip.Comparison, member string,
 type diff struct {
 	from  Source
 	shape mapwatch.Shape
-	fn    func(Difference) error
+	fn    func(status.Difference) error
 	p     printer
 	// whole makes the diff compare even the hash buckets in which both stores are equal. It is set if either member's kernel map
 	// is missing entries, which the digests of the stores do not show.
@@ -179,10 +170,10 @@ func (d *diff) add(m Map, here, there *reconcile.Copy) {
 }
 
 // difference returns the exported form of a difference.
-func (p *printer) difference(f differ) Difference {
+func (p *printer) difference(f differ) status.Difference {
 	known := cmp.Or(f.here, f.there)
 	key := p.absent(known.Key)
-	d := Difference{Key: key.Key, KeyText: key.KeyText, Newer: "here"}
+	d := status.Difference{Key: key.Key, KeyText: key.KeyText, Newer: "here"}
 	if f.here != nil {
 		e := p.passing(*f.here)
 		d.Here = &e

@@ -6,7 +6,5 @@
 // event loop, through a Source. The caller's goroutine then formats the copies, and calls the
 // reader's function. Memory does not grow with the map. No result is a snapshot of one moment.
 //
-// Package node exports aliases of these types, so their JSON names are a contract.
-//
-// Start at Source and Entry in entry.go. Entries, Diff and Feed each have a file.
+// The results are types of package status. Start at Source in entry.go. Entries, Diff and Feed each have a file.
 package inspect

@@ -7,6 +7,7 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/node/reconcile"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // One iteration of the event loop copies entries until it reaches either limit, which takes a few
@@ -26,7 +27,7 @@ type chunk struct {
 // Entries calls fn with all entries of a map, one chunk at a time and in no particular order. An
 // entry that is added or removed during the call may or may not be passed. See also
 // node.Node.Entries.
-func Entries(ctx context.Context, from Source, tombstones bool, fn func([]Entry) error) error {
+func Entries(ctx context.Context, from Source, tombstones bool, fn func([]status.Entry) error) error {
 	p := printer{mapName: from.Name()}
 	var kernel hostmap.Map
 	pass := func(copies []reconcile.Copy) error {
@@ -34,7 +35,7 @@ func Entries(ctx context.Context, from Source, tombstones bool, fn func([]Entry)
 			return nil
 		}
 		p.use(kernel)
-		entries := make([]Entry, len(copies))
+		entries := make([]status.Entry, len(copies))
 		fields := p.fields.Fingerprint()
 		for i := range copies {
 			entries[i] = p.listed(copies[i])

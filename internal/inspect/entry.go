@@ -14,6 +14,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node/reconcile"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // A Source gives access to one replicated map, whose state belongs to the event loop.
@@ -43,53 +44,6 @@ type Counts interface {
 	Entryless() []reconcile.Copy
 }
 
-// Entry is one member's state of a key, formatted for output. The JSON names are a contract.
-type Entry struct {
-	Map string `json:"map"`
-	Key string `json:"key"` // Key is in hex.
-	// KeyText is the key in readable form: as in KeyAs if the user has set the option "key", and otherwise formatted by its BTF
-	// type. It is empty if there is neither.
-	KeyText   string    `json:"key_text"`
-	KeyAs     string    `json:"key_as,omitempty"` // KeyAs is the key as the options "key" and "fields" or the profile declare it, such as 192.0.2.1.
-	Value     string    `json:"value"`            // Value is in hex. It is empty in a tombstone.
-	ValueText string    `json:"value_text"`       // ValueText is the value formatted by its BTF type. It is empty without a type.
-	Deleted   bool      `json:"deleted"`          // Deleted marks a tombstone.
-	Node      string    `json:"node"`             // Node is the member that captured the change. It is empty if only the kernel map has the key.
-	Time      time.Time `json:"time"`             // Time is when the change was made, by the cluster's clock.
-	// Logical orders versions with equal times, and those of pre-existing elements (Found). Higher is newer.
-	Logical uint32       `json:"logical"`
-	Found   bool         `json:"found"`   // Found marks a pre-existing element, which loses to every captured change. Time is then when an agent first saw it.
-	Pending bool         `json:"pending"` // Pending means that the member's kernel map does not have the entry yet.
-	Evicted bool         `json:"evicted"` // Evicted means that the member's kernel has evicted the entry from an LRU map.
-	Kernel  *KernelValue `json:"kernel"`  // Kernel is the element in the kernel map. It is nil if the kernel map was not read.
-
-	ValueAges string `json:"value_ages,omitempty"` // ValueAges is ValueText with time fields as ages, such as "3s ago". It is empty without such fields, and in a Change or Difference.
-	// ValueShown is the value for people, if it has local fields or declared members: ValueAges, ValueText or Value with
-	// the kernel map's bytes in these fields. A dash stands for a field whose bytes are unknown, as in
-	// a Change or Difference.
-	ValueShown string `json:"value_shown,omitempty"`
-	// Expires is when the option "expire" deletes the entry, unless it is written or refreshed. It
-	// is zero without that option, if a deadline makes the entry permanent, and in a Change or Difference.
-	Expires time.Time `json:"expires,omitzero"`
-
-	// If a map has fields, a dump also has the host-independent form in hex, so that a load can restore the entry on any host.
-	SharedKey    string `json:"shared_key,omitempty"`
-	SharedValue  string `json:"shared_value,omitempty"`
-	SharedFields string `json:"shared_fields,omitempty"` // SharedFields is a fingerprint of the options "fields" and "only".
-
-	times times
-}
-
-// KernelValue is what a kernel map holds for a key. The JSON names are a contract.
-type KernelValue struct {
-	Present   bool   `json:"present"`
-	Value     string `json:"value"`      // Value is in hex.
-	ValueText string `json:"value_text"` // ValueText is formatted like Entry.ValueText.
-	Alike     bool   `json:"alike"`      // Alike means that the entry has the same value, ignoring time, local and count fields.
-
-	times times
-}
-
 // printer formats the entries of one map for output. Formatting is slower than copying, so a printer
 // does not run on the event loop. A printer is not safe for concurrent use.
 type printer struct {
@@ -116,9 +70,9 @@ func (p *printer) use(kernel hostmap.Map) {
 }
 
 // absent returns an Entry that has only a key.
-func (p *printer) absent(key []byte) Entry {
+func (p *printer) absent(key []byte) status.Entry {
 	key = p.fields.ShowKey(key)
-	e := Entry{Map: p.mapName, Key: hex.EncodeToString(key)}
+	e := status.Entry{Map: p.mapName, Key: hex.EncodeToString(key)}
 	e.KeyText, e.KeyAs = keyTexts(p.declared, &p.key, key)
 	return e
 }
@@ -148,7 +102,7 @@ func KeyText(kernel hostmap.Map, declared keytext.Declaration, key []byte) strin
 	return cmp.Or(e.KeyAs, e.KeyText, e.Key)
 }
 
-func (p *printer) entry(c reconcile.Copy) Entry {
+func (p *printer) entry(c reconcile.Copy) status.Entry {
 	e := p.absent(c.Key)
 	e.Deleted, e.Node = c.Deleted, c.Version.Member
 	at, found := c.Version.Time.FoundAt()
@@ -159,7 +113,7 @@ func (p *printer) entry(c reconcile.Copy) Entry {
 	e.Pending, e.Evicted = c.Pending, c.Evicted
 	if !c.Deleted {
 		e.Value, e.ValueText = p.valueOf(c.Value)
-		e.times = p.timesOf(c.Value)
+		e.Times = p.timesOf(c.Value)
 	}
 	return e
 }
@@ -178,12 +132,12 @@ func agesOf(of *schema.Part, value []byte, now time.Time) (ages []layout.Replace
 	return ages
 }
 
-func (p *printer) kernelValue(found reconcile.Content) *KernelValue {
+func (p *printer) kernelValue(found reconcile.Content) *status.KernelValue {
 	if !found.Present {
-		return &KernelValue{}
+		return &status.KernelValue{}
 	}
 	hex, text := p.valueOf(found.Value)
-	return &KernelValue{Present: true, Value: hex, ValueText: text, times: p.timesOf(found.Value)}
+	return &status.KernelValue{Present: true, Value: hex, ValueText: text, Times: p.timesOf(found.Value)}
 }
 
 // valueOf translates a value of the store into this host's form, and formats it in hex and by its BTF type.
@@ -193,7 +147,7 @@ func (p *printer) valueOf(value []byte) (inHex, byType string) {
 }
 
 // copy formats a member's answer about a key. It returns nil if neither that member's store nor its kernel map has the key.
-func (p *printer) copy(key []byte, h gossip.Copy) *Entry {
+func (p *printer) copy(key []byte, h gossip.Copy) *status.Entry {
 	if !h.Known && !h.Kernel.Present {
 		return nil
 	}

@@ -11,31 +11,8 @@ import (
 	"github.com/mapgossip/mapgossip/internal/phrase"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/reconcile"
+	"github.com/mapgossip/mapgossip/node/status"
 )
-
-// Change is one change of a map, as it happens. The JSON names are a contract.
-type Change struct {
-	Entry
-	Origin string  `json:"origin"` // Origin is OriginLocal if this member captured the change, and else OriginRemote.
-	From   string  `json:"from"`   // From is the member that sent the change. It is empty for a local change.
-	LagMS  float64 `json:"lag_ms"` // LagMS is the delay from the write until this member merged it, or 0 if unknown.
-	Writer *Writer `json:"writer"` // Writer made a local change. It is nil unless a hook saw the change.
-	Lost   uint64  `json:"lost"`   // Lost counts the changes dropped just before this one, because the reader was slow.
-}
-
-// These are the values of Change.Origin.
-const (
-	OriginLocal  = "local"
-	OriginRemote = "remote"
-)
-
-// Writer says who made a local change. The JSON names are a contract.
-type Writer struct {
-	Source  string `json:"source"`  // Source is a mapwatch.Source as text: a syscall, a program, or a program in an interrupt.
-	PID     int    `json:"pid"`     // PID is in the initial PID namespace. In an interrupt, it names the interrupted process.
-	Process string `json:"process"` // Process is the process's name (comm, up to 15 bytes), or "" if unknown.
-	CPU     int    `json:"cpu"`
-}
 
 // A Notice carries a change from the event loop to the followers, once the store has accepted it.
 // All followers share its key and value.
@@ -65,12 +42,12 @@ func (x *Notice) SetWriter(c *mapwatch.Change) {
 func (x *Notice) bytes() int { return len(x.Key) + len(x.Value) }
 
 // change formats a Notice for output.
-func (p *printer) change(x Notice, lost uint64) Change {
+func (p *printer) change(x Notice, lost uint64) status.Change {
 	p.use(x.Kernel)
 	p.declared = x.Declared
-	c := Change{Entry: p.passing(x.Copy), Origin: OriginLocal, Lost: lost}
+	c := status.Change{Entry: p.passing(x.Copy), Origin: status.OriginLocal, Lost: lost}
 	if x.From != "" {
-		c.Origin = OriginRemote
+		c.Origin = status.OriginRemote
 		c.From = x.From
 	}
 	if x.Version.Time.Wall != 0 {
@@ -78,7 +55,7 @@ func (p *printer) change(x Notice, lost uint64) Change {
 	}
 	if x.hooked {
 		comm, _, _ := bytes.Cut(x.comm[:], []byte{0})
-		c.Writer = &Writer{Source: x.source.String(), PID: int(x.pid), Process: string(comm), CPU: int(x.cpu)}
+		c.Writer = &status.Writer{Source: x.source.String(), PID: int(x.pid), Process: string(comm), CPU: int(x.cpu)}
 	}
 	return c
 }

@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/mapgossip/mapgossip/internal/loop"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // These constants limit the queue of a Follower. A change that exceeds queueBytes is queued alone.
@@ -33,7 +34,7 @@ func NewFollower() *Follower { return &Follower{wake: make(chan struct{}, 1)} }
 // Run calls fn with each queued change, and waits for more. It returns nil when ctx ends, and stops
 // at the first error of fn. Once the queue is empty, it returns the reason if the Feed has ended,
 // or loop.ErrStopped if stopped is closed.
-func (f *Follower) Run(ctx context.Context, mapName string, stopped <-chan struct{}, fn func(Change) error) error {
+func (f *Follower) Run(ctx context.Context, mapName string, stopped <-chan struct{}, fn func(status.Change) error) error {
 	p := printer{mapName: mapName}
 	for ctx.Err() == nil {
 		if x, lost, ok := f.take(); ok {

@@ -14,35 +14,13 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node/reconcile"
+	"github.com/mapgossip/mapgossip/node/status"
 )
-
-// A Query selects one page of a map's entries, in the order of their keys.
-type Query struct {
-	Text       string // Text is what a person has typed; see parseFilter. An empty Text matches all entries.
-	Writer     string // Writer, if set, is the node ID of the member that wrote the entries.
-	Tombstones bool   // Tombstones includes deleted keys.
-
-	// Cursor is Page.Next, or Page.Previous together with Backward. Without a Cursor, the page is
-	// the first one, or with Backward the last one. A cursor is a key in shared form, so every
-	// member understands it, also after its entry was deleted.
-	Cursor   []byte
-	Backward bool
-	Limit    int // Limit is the most entries of the page, at least 1. A page of large entries has fewer.
-}
-
-// A Page is the answer to a Query. The JSON names are a contract.
-type Page struct {
-	Entries  []Entry `json:"entries"`
-	Matches  int     `json:"matches"`  // Matches counts the entries of all pages.
-	Offset   int     `json:"offset"`   // Offset counts the matches before this page.
-	Previous string  `json:"previous"` // Previous is the cursor of the page before, in hex. It is empty on the first page.
-	Next     string  `json:"next"`     // Next is the cursor of the page after, in hex. It is empty on the last page.
-}
 
 // Search reads all entries of a map, as Entries does, but formats only those of the page. So it
 // needs no index, and its memory does not grow with the map. If the text is no filter for the map,
 // the error wraps keytext.ErrKey.
-func Search(ctx context.Context, from Source, q Query) (Page, error) {
+func Search(ctx context.Context, from Source, q status.Query) (status.Page, error) {
 	p := printer{mapName: from.Name()}
 	var m Map
 	var host mapwatch.Shape
@@ -58,14 +36,14 @@ func Search(ctx context.Context, from Source, q Query) (Page, error) {
 		}
 		return nil
 	}); err != nil {
-		return Page{}, err
+		return status.Page{}, err
 	}
 	p.declared = m.Declared
 	p.expire = m.Expire
 	p.use(m.Kernel)
 	wanted, err := parseFilter(q.Text, types{host, m.Declared, p.key, p.value})
 	if err != nil {
-		return Page{}, err
+		return status.Page{}, err
 	}
 	q.Limit = max(1, min(q.Limit, chunkBytes/(m.Shape.KeyBytes+m.Shape.ValueBytes)))
 	s := selection{query: q, compare: keyOrder(host, m.Declared, p.key)}
@@ -79,7 +57,7 @@ func Search(ctx context.Context, from Source, q Query) (Page, error) {
 	offer(counted)
 	for c := new(chunk); next < end; offer(c.entries) {
 		if ctx.Err() != nil { // Read may still succeed then.
-			return Page{}, context.Cause(ctx)
+			return status.Page{}, context.Cause(ctx)
 		}
 		if err := from.Read(ctx, func(now Map) error {
 			if now.Shape.KeyBytes != m.Shape.KeyBytes || now.Shape.ValueBytes != m.Shape.ValueBytes {
@@ -88,7 +66,7 @@ func Search(ctx context.Context, from Source, q Query) (Page, error) {
 			next = c.fill(now, next, end, q.Tombstones)
 			return nil
 		}); err != nil {
-			return Page{}, err
+			return status.Page{}, err
 		}
 	}
 	return s.page(&p), nil
@@ -117,7 +95,7 @@ func keyOrder(shape mapwatch.Shape, declared keytext.Declaration, by layout.Layo
 
 // selection counts matches, and keeps those that are nearest to the cursor of a query.
 type selection struct {
-	query   Query
+	query   status.Query
 	compare func(a, b []byte) int
 
 	matches int
@@ -157,9 +135,9 @@ func (s *selection) trim() {
 	}
 }
 
-func (s *selection) page(p *printer) Page {
+func (s *selection) page(p *printer) status.Page {
 	s.trim()
-	page := Page{Entries: make([]Entry, len(s.nearest)), Matches: s.matches, Offset: s.behind}
+	page := status.Page{Entries: make([]status.Entry, len(s.nearest)), Matches: s.matches, Offset: s.behind}
 	if s.query.Backward {
 		slices.Reverse(s.nearest)
 		page.Offset = s.matches - s.behind - len(s.nearest)

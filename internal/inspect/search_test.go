@@ -12,6 +12,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/keytext"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // countedSource is a Source that counts the iterations of the event loop that it takes.
@@ -51,14 +52,14 @@ func TestSearchPages(t *testing.T) {
 	const size = 2*ChunkSlots + 100
 	source := shuffledSource(t, size)
 	for name, c := range map[string]struct {
-		query Query
+		query status.Query
 		wants func(i int) bool
 	}{
-		"all":        {Query{Limit: 1000}, func(i int) bool { return i%10 != 0 }},
-		"tombstones": {Query{Limit: 999, Tombstones: true}, func(int) bool { return true }},
-		"writer":     {Query{Limit: 300, Writer: "third"}, func(i int) bool { return i%10 != 0 && i%3 == 0 }},
-		"text":       {Query{Limit: 1, Text: "0x0000000000000010/0xfffffffffffffff0"}, func(i int) bool { return i%10 != 0 && i/16 == 1 }},
-		"nothing":    {Query{Limit: 50, Writer: "nobody"}, func(int) bool { return false }},
+		"all":        {status.Query{Limit: 1000}, func(i int) bool { return i%10 != 0 }},
+		"tombstones": {status.Query{Limit: 999, Tombstones: true}, func(int) bool { return true }},
+		"writer":     {status.Query{Limit: 300, Writer: "third"}, func(i int) bool { return i%10 != 0 && i%3 == 0 }},
+		"text":       {status.Query{Limit: 1, Text: "0x0000000000000010/0xfffffffffffffff0"}, func(i int) bool { return i%10 != 0 && i/16 == 1 }},
+		"nothing":    {status.Query{Limit: 50, Writer: "nobody"}, func(int) bool { return false }},
 	} {
 		var want []string
 		for i := range size {
@@ -77,7 +78,7 @@ func TestSearchPages(t *testing.T) {
 				if seen += len(page.Entries); backward {
 					cursor, offset = page.Previous, len(want)-seen
 				}
-				if page.Offset != offset || !slices.EqualFunc(page.Entries, want[offset:][:len(page.Entries)], func(e Entry, key string) bool { return e.Key == key }) {
+				if page.Offset != offset || !slices.EqualFunc(page.Entries, want[offset:][:len(page.Entries)], func(e status.Entry, key string) bool { return e.Key == key }) {
 					t.Fatalf("%s, backward %t: the page at %d is not the one at %d", name, backward, page.Offset, offset)
 				}
 				if (cursor == "") != (seen == len(want)) {
@@ -94,12 +95,12 @@ func TestSearchPages(t *testing.T) {
 // TestSearchYields: a search returns the event loop after each chunk, and ends with its context.
 func TestSearchYields(t *testing.T) {
 	source := shuffledSource(t, 3*ChunkSlots)
-	if _, err := Search(t.Context(), source, Query{Limit: 1}); err != nil || source.reads < 3 {
+	if _, err := Search(t.Context(), source, status.Query{Limit: 1}); err != nil || source.reads < 3 {
 		t.Errorf("%d iterations: %v", source.reads, err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := Search(ctx, source, Query{Limit: 1}); !errors.Is(err, context.Canceled) {
+	if _, err := Search(ctx, source, status.Query{Limit: 1}); !errors.Is(err, context.Canceled) {
 		t.Errorf("after the end of the context: %v", err)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node/reconcile"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // An entry has zeros or the writer's old bytes in its local fields. This file shows people what the
@@ -19,7 +20,7 @@ import (
 const hiddenByte = "--"
 
 // listed formats an entry of this member for a listing. It reads the kernel map if the entry has local fields.
-func (p *printer) listed(c reconcile.Copy) Entry {
+func (p *printer) listed(c reconcile.Copy) status.Entry {
 	e := p.entry(c)
 	var element []byte
 	if !c.Deleted && p.hasLocal() {
@@ -31,7 +32,7 @@ func (p *printer) listed(c reconcile.Copy) Entry {
 
 // addDetails fills the fields of e that depend on the present. value is the entry's, and element is the
 // kernel map's or nil. Both are in shared form.
-func (p *printer) addDetails(e *Entry, value, element []byte) {
+func (p *printer) addDetails(e *status.Entry, value, element []byte) {
 	if e.Deleted {
 		return
 	}
@@ -50,7 +51,7 @@ func (p *printer) addDetails(e *Entry, value, element []byte) {
 }
 
 // passing formats an entry without reading the kernel map, for a change or a difference.
-func (p *printer) passing(c reconcile.Copy) Entry {
+func (p *printer) passing(c reconcile.Copy) status.Entry {
 	e := p.entry(c)
 	if !c.Deleted {
 		e.ValueShown = p.valueShown(c.Value, nil, nil)

@@ -1,45 +1,57 @@
 package inspect
 
 import (
+	"iter"
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/keytext"
 	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
-// times keeps the shared form of a value that has time fields. The host form cannot replace it,
-// because it has no number for a moment before this host's boot.
+// times is a status.Times that reads the shared form of a value.
 type times struct {
-	of     *schema.Part // of is nil without time fields.
-	shared string       // A string keeps an Entry comparable.
+	of     *schema.Part
+	shared string // A string keeps an Entry comparable.
 }
 
-func (p *printer) timesOf(value []byte) times {
+// timesOf returns nil for a map without time fields.
+func (p *printer) timesOf(value []byte) status.Times {
 	if !p.fields.HasTimes() {
-		return times{}
+		return nil
 	}
 	return times{&p.fields.Schema().Value, string(value)}
 }
 
-// dates returns the times in RFC 3339, except those that mean never.
-func (t times) dates() (dates []layout.Replacement) {
-	if t.of == nil {
+func (t times) All() iter.Seq[status.TimeField] {
+	return func(yield func(status.TimeField) bool) {
+		for place, at := range schema.Times(t.of, []byte(t.shared)) {
+			if !yield(status.TimeField{At: place.At, Bytes: place.Bytes, Time: at}) {
+				return
+			}
+		}
+	}
+}
+
+// datesOf returns the times in RFC 3339. t may be nil.
+func datesOf(t status.Times) (dates []layout.Replacement) {
+	if t == nil {
 		return nil
 	}
-	for place, at := range schema.Times(t.of, []byte(t.shared)) {
-		dates = append(dates, layout.Replacement{At: place.At, Bytes: place.Bytes, Text: at.UTC().Format(time.RFC3339Nano)})
+	for f := range t.All() {
+		dates = append(dates, layout.Replacement{At: f.At, Bytes: f.Bytes, Text: f.Time.UTC().Format(time.RFC3339Nano)})
 	}
 	return dates
 }
 
 // valueJSON returns a value in hex as a JSON value, or nil if there is none.
-func valueJSON(t *keytext.Types, inHex string, of times) []byte {
+func valueJSON(t *keytext.Types, inHex string, of status.Times) []byte {
 	switch {
 	case inHex == "":
 		return nil
 	case t.Dates:
-		return t.TimedJSON(keytext.Timed{Bytes: bytesOf(inHex), Times: of.dates()})
+		return t.TimedJSON(keytext.Timed{Bytes: bytesOf(inHex), Times: datesOf(of)})
 	}
 	return t.ValueJSON(bytesOf(inHex))
 }

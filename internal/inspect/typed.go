@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/keytext"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // TypedEntry is an Entry whose key and value are JSON values, see keytext.Types. Its other fields are
@@ -36,11 +37,11 @@ type TypedKernelValue struct {
 // TypedChange is a Change with a TypedEntry. The JSON names are a contract.
 type TypedChange struct {
 	TypedEntry
-	Origin string  `json:"origin"`
-	From   string  `json:"from,omitempty"`
-	LagMS  float64 `json:"lag_ms,omitempty"`
-	Writer *Writer `json:"writer,omitempty"`
-	Lost   uint64  `json:"lost"`
+	Origin string         `json:"origin"`
+	From   string         `json:"from,omitempty"`
+	LagMS  float64        `json:"lag_ms,omitempty"`
+	Writer *status.Writer `json:"writer,omitempty"`
+	Lost   uint64         `json:"lost"`
 }
 
 // TypedDifference is a Difference with TypedEntries. The JSON names are a contract.
@@ -61,8 +62,8 @@ type TypedPage struct {
 }
 
 // TypedDifferenceOf converts a difference in a map with these types.
-func TypedDifferenceOf(t *keytext.Types, d *Difference) TypedDifference {
-	side := func(e *Entry) *TypedEntry {
+func TypedDifferenceOf(t *keytext.Types, d *status.Difference) TypedDifference {
+	side := func(e *status.Entry) *TypedEntry {
 		if e == nil {
 			return nil
 		}
@@ -72,23 +73,23 @@ func TypedDifferenceOf(t *keytext.Types, d *Difference) TypedDifference {
 }
 
 // Typed converts an entry of a map with these types.
-func Typed(t *keytext.Types, e *Entry) TypedEntry {
-	typed := TypedEntry{Key: t.KeyJSON(bytesOf(e.Key)), Value: valueJSON(t, e.Value, e.times), Deleted: e.Deleted, Node: e.Node, Time: e.Time, Expires: e.Expires,
+func Typed(t *keytext.Types, e *status.Entry) TypedEntry {
+	typed := TypedEntry{Key: t.KeyJSON(bytesOf(e.Key)), Value: valueJSON(t, e.Value, e.Times), Deleted: e.Deleted, Node: e.Node, Time: e.Time, Expires: e.Expires,
 		Logical: e.Logical, Found: e.Found, Pending: e.Pending, Evicted: e.Evicted}
 	if k := e.Kernel; k != nil {
-		typed.Kernel = &TypedKernelValue{k.Present, valueJSON(t, k.Value, k.times), k.Alike}
+		typed.Kernel = &TypedKernelValue{k.Present, valueJSON(t, k.Value, k.Times), k.Alike}
 	}
 	return typed
 }
 
 // TypedChangeOf converts a change of a map with these types.
-func TypedChangeOf(t *keytext.Types, c *Change) TypedChange {
+func TypedChangeOf(t *keytext.Types, c *status.Change) TypedChange {
 	return TypedChange{Typed(t, &c.Entry), c.Origin, c.From, c.LagMS, c.Writer, c.Lost}
 }
 
 // HasTypes reports whether the texts of an entry were printed by these types. If not, the map has got
 // a kernel map with other types, or another option "key".
-func HasTypes(t *keytext.Types, e *Entry) bool {
+func HasTypes(t *keytext.Types, e *status.Entry) bool {
 	text, as := keyTexts(t.Declared, &t.Key, bytesOf(e.Key))
 	sameKey := e.KeyAs == as && (t.Declared.Kind != "" || e.KeyText == text)
 	return sameKey && (e.Value == "" || e.ValueText == keytext.FormatPortable(t.Value, bytesOf(e.Value)))

@@ -1,53 +1,25 @@
 package inspect
 
 import (
-	"time"
-
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // MaxNamedViews is the number of members that a query for views can name.
 const MaxNamedViews = wire.MaxNamedRows
 
-// View is what one member says of its maps and of the other members. The JSON names are a
-// contract.
-type View struct {
-	Node    string       `json:"node"`
-	Self    bool         `json:"self"`
-	Error   string       `json:"error"` // Error says why the member did not answer. Maps and Members are then empty.
-	Maps    []MapView    `json:"maps"`
-	Members []MemberView `json:"members"` // Members lists all other members that the answering member knows.
-}
-
-// MapView is one map of a View. The JSON names are a contract.
-type MapView struct {
-	Name         string `json:"name"`
-	Digest       string `json:"digest"` // Members with the same Digest have the same entries.
-	Entries      int    `json:"entries"`
-	Tombstones   int    `json:"tombstones"`
-	PendingApply int    `json:"pending_apply"`
-}
-
-// MemberView is one other member of a View. The JSON names are a contract.
-type MemberView struct {
-	Node     string    `json:"node"`
-	State    string    `json:"state"`
-	InSync   bool      `json:"in_sync"`
-	LastSync time.Time `json:"last_sync"` // LastSync is zero if the two members have never compared their entries.
-}
-
 // ViewOf returns the View for a member's answer, or for the error that came instead.
-func ViewOf(node string, view gossip.View, err error) View {
-	v := View{Node: node, Maps: []MapView{}, Members: []MemberView{}}
+func ViewOf(node string, view gossip.View, err error) status.View {
+	v := status.View{Node: node, Maps: []status.MapView{}, Members: []status.MemberView{}}
 	if err != nil {
 		v.Error = err.Error()
 	}
 	for _, m := range view.Maps {
-		v.Maps = append(v.Maps, MapView{m.Name, m.Digest.String(), m.Entries, m.Tombstones, m.Pending})
+		v.Maps = append(v.Maps, status.MapView{m.Name, m.Digest.String(), m.Entries, m.Tombstones, m.Pending})
 	}
 	for _, m := range view.Members {
-		v.Members = append(v.Members, MemberView(m))
+		v.Members = append(v.Members, status.MemberView(m))
 	}
 	return v
 }

@@ -7,7 +7,6 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/mapgossip/mapgossip/node/reconcile"
 	"github.com/mapgossip/mapgossip/node/status"
 )
 
@@ -36,48 +35,33 @@ type family struct {
 // series receives the value of one series.
 type series func(value float64, labels ...string)
 
-// Observation is the snapshot of a member's status from which one scrape derives its metrics.
-type Observation struct {
-	// Status has only Version, Started, Encrypted, Members and Network if the event loop
-	// did not answer.
-	status.Status
-	Answered bool
-	Lags     map[string]reconcile.Lags // the replication lag of remote entries, by map name
-	Now      time.Time
-	// ClusterID is the same for all members of one cluster, and differs between clusters of the same name.
-	ClusterID string
-	// Neighbours has the node IDs of the living members with which this member compares its maps
-	// itself. In a small cluster, these are all.
-	Neighbours []string
-}
-
 // observed is an Observation with the values that several families derive from it.
 type observed struct {
-	Observation
+	status.Observation
 	others []status.Member // the other members that have not left, one per node ID; see also few
 	states map[string]int  // the number of members in each state, including this member
 }
 
 // NewCollector returns a collector that calls observe once in each scrape. It is safe for concurrent
 // use if observe is.
-func NewCollector(observe func(context.Context) Observation) prometheus.Collector {
+func NewCollector(observe func(context.Context) status.Observation) prometheus.Collector {
 	return newCollector(observe, func(o *observed) []status.Member { return o.others })
 }
 
 // NewBoundedCollector is NewCollector, but only neighbours and a few members in trouble have series
 // of their own. All counts and verdicts still cover the whole cluster.
-func NewBoundedCollector(observe func(context.Context) Observation) prometheus.Collector {
+func NewBoundedCollector(observe func(context.Context) status.Observation) prometheus.Collector {
 	return newCollector(observe, (&few{troubled: make(map[string]time.Time)}).choose)
 }
 
-func newCollector(observe func(context.Context) Observation, choose func(*observed) []status.Member) collector {
+func newCollector(observe func(context.Context) status.Observation, choose func(*observed) []status.Member) collector {
 	return collector{observe, choose,
 		slices.Concat(stateFamilies(), memberFamilies(), mapFamilies(), captureFamilies(), applyFamilies(), networkFamilies()),
 		prometheus.NewDesc(prefix+"apply_lag_seconds", "Time from the stamp of another member's entry until this host's kernel map has it, by both hosts' clocks; entries from before the map was filled are left out.", []string{labelMap}, nil)}
 }
 
 type collector struct {
-	observe  func(context.Context) Observation
+	observe  func(context.Context) status.Observation
 	choose   func(*observed) []status.Member // choose returns the members that have series.
 	families []family
 	lag      *prometheus.Desc

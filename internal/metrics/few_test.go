@@ -15,7 +15,7 @@ import (
 
 // fleet is the observation of a member among 1,000 others, which a test changes between scrapes.
 type fleet struct {
-	Observation
+	status.Observation
 	registry *prometheus.Registry
 }
 
@@ -26,7 +26,7 @@ func newFleet() *fleet {
 	for i := range 1000 {
 		f.Members = append(f.Members, status.Member{Node: fmt.Sprintf("n%03d", i), State: "alive", InSync: true})
 	}
-	f.registry.MustRegister(NewBoundedCollector(func(context.Context) Observation { return f.Observation }))
+	f.registry.MustRegister(NewBoundedCollector(func(context.Context) status.Observation { return f.Observation }))
 	return f
 }
 

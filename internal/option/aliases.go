@@ -19,6 +19,7 @@ type (
 	PerCPU     = option.PerCPU
 	Option     = option.Option
 	Fault      = option.Fault
+	HostFacts  = option.HostFacts
 
 	Allocator = syntax.Allocator
 	Bound     = syntax.Bound
@@ -46,14 +47,6 @@ const (
 
 // Options describes the options that MapOptions.Set takes.
 func Options() []Option { return option.Options() }
-
-// Names returns the names that MapOptions.Set takes.
-func Names() (names []string) {
-	for _, o := range Options() {
-		names = append(names, o.Name)
-	}
-	return names
-}
 
 // ParseMap parses the value of --map.
 func ParseMap(text string) (MapConfig, error) { return option.ParseMap(text) }

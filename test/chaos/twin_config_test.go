@@ -39,7 +39,7 @@ func suggestFor(kind string, takeover bool) ([]node.MapConfig, error) {
 			program.clean()
 		}
 	}()
-	view := host.NewView(func(bool) (host.Facts, error) { return host.Facts{Monotonic: program.uptime()}, nil }, time.Now)
+	view := host.NewView(func(bool) (node.HostFacts, error) { return node.HostFacts{Monotonic: program.uptime()}, nil }, time.Now)
 	proposals, err := advisor.Suggest(context.Background(), kernel, view, []string{twinPin}, "", sampling)
 	<-ended
 	if takeover {

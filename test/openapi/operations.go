@@ -7,6 +7,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/inspect"
 	"github.com/mapgossip/mapgossip/internal/overview"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 const introduction = `The HTTP API of a mapgossip agent. docs/http.md has examples.
@@ -140,7 +141,7 @@ func operations() map[string]operation {
 		"/v1/maps/{name}/entries/{key}/{bits}":         {id: "getPrefixEntry", summary: "The entry of a prefix.", query: []parameter{typed, times}, answer: entry},
 		"/v1/maps/{name}/entries/{key}/members":        {id: "getCopies", summary: "What each member has of a key.", answer: object(api.Copies{})},
 		"/v1/maps/{name}/entries/{key}/{bits}/members": {id: "getPrefixCopies", summary: "What each member has of a prefix.", answer: object(api.Copies{})},
-		"/v1/maps/{name}/search": {id: "searchEntries", summary: "One page of the entries, sorted by key." + unfilled, answer: object(inspect.Page{}, inspect.TypedPage{}),
+		"/v1/maps/{name}/search": {id: "searchEntries", summary: "One page of the entries, sorted by key." + unfilled, answer: object(status.Page{}, inspect.TypedPage{}),
 			query: []parameter{typed, times, {"q", text, "An address or field=value that the entries must have."}, {"writer", text, "Only entries that this member wrote."}, tombstones,
 				{"limit", number, "The size of the page: 1 to 1000, by default 50."}, {"after", text, "The member next of another page."}, {"before", text, "The member previous of another page."}}},
 		"/v1/maps/{name}/watch": {id: "watch", summary: "Server-sent events: change (Change, TypedChange), and end (Error). With present, also entry (Entry, TypedEntry), listed (Listed) and lost (Lost)." + unfilled,

@@ -18,6 +18,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/node/profile"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // unshared is a map that the programs use and the agent does not replicate.
@@ -311,7 +312,7 @@ func changesDecisions(uses []code.Use) bool {
 
 // Ask queries another member about the map with this pin or name. If both are empty, it asks which
 // maps the member replicates.
-type Ask func(ctx context.Context, pin, name string) (Survey, error)
+type Ask func(ctx context.Context, pin, name string) (status.Survey, error)
 
 // Compare returns the findings for a rehearsal with another member, and may read large maps on both
 // hosts. A nil ask stands for a member that is gone.
@@ -319,9 +320,11 @@ func (r *Result) Compare(ctx context.Context, member string, ask Ask) (list find
 	if len(r.Findings.OfKind(finding.Unreadable)) > 0 { // The audit must be repeated with more privileges first.
 		return r.Findings
 	}
-	var there Survey
+	var there status.Survey
 	if ask == nil {
-		ask = func(context.Context, string, string) (Survey, error) { return Survey{}, errors.New("it is not alive") }
+		ask = func(context.Context, string, string) (status.Survey, error) {
+			return status.Survey{}, errors.New("it is not alive")
+		}
 	} else if s, err := ask(ctx, "", ""); err != nil {
 		return append(slices.Clip(r.Findings), finding.Finding{Member: member, Kind: finding.Unanswered, Severity: finding.Suspect, Evidence: fmt.Sprintf("%s does not say what its maps hold: %v", member, err)})
 	} else {
@@ -330,7 +333,7 @@ func (r *Result) Compare(ctx context.Context, member string, ask Ask) (list find
 	// The questions about bytes that may be host-specific rest on this host's values alone. They
 	// are removed here, and weighAll raises them again with the values of both hosts.
 	list = slices.DeleteFunc(slices.Clone(r.Findings), func(f finding.Finding) bool { return f.Kind == finding.MissingField && f.Cause != "" })
-	there.Suspects = slices.DeleteFunc(there.Suspects, func(s Suspect) bool {
+	there.Suspects = slices.DeleteFunc(there.Suspects, func(s status.Suspect) bool {
 		return s.Evidence == unusedEvidence && slices.Contains(r.ofDaemons, s.Map) ||
 			slices.ContainsFunc(list, func(f finding.Finding) bool {
 				return f.Map == s.Map && len(s.Settings) > 0 && slices.Equal(f.Answers, s.Settings)
@@ -402,7 +405,7 @@ func (r *Result) compare(ctx context.Context, m unshared, member string, sharedT
 		return m.question("", "is not replicated, and cannot be compared with that of %s: %v", member, err), m.asked == ""
 	}
 	why := means.difference(here, there.Digest)
-	m.needed = here.lacksMostOf(there.Digest) || why != "" && !r.ReadCode
+	m.needed = lacksMostOf(here, there.Digest) || why != "" && !r.ReadCode
 	if inCarried := means.only(m.carried).difference(here, there.Digest); len(m.carried) > 0 && inCarried != "" {
 		m.needed = true
 		why = inCarried + ", and its values may go into packets or keys"
@@ -429,10 +432,10 @@ func (r *Result) compare(ctx context.Context, m unshared, member string, sharedT
 
 // read returns the digest of a map, and the meaning of its bytes as inferred from the code, the
 // types and the elements.
-func (s Setup) read(ctx context.Context, of unshared) (Digest, meaning, error) {
+func (s Setup) read(ctx context.Context, of unshared) (status.Digest, meaning, error) {
 	m, err := of.open(s.Kernel)
 	if err != nil {
-		return Digest{}, meaning{}, err
+		return status.Digest{}, meaning{}, err
 	}
 	defer m.Close()
 	means := meaning{valueBytes: m.Shape().ValueBytes, unread: make(map[int]bool), interfaces: make(map[int]bool)}

@@ -45,8 +45,8 @@ func withSettings(t *testing.T, lan0 int, value []byte, uses []code.Use) (*agent
 func (a *agent) onHost(lan0 int) Setup {
 	s, _ := OfAgent(a, hosttest.View, a.configured, a.maps)
 	s.NewView = func() *host.View {
-		return host.NewView(func(bool) (host.Facts, error) {
-			return host.Facts{Monotonic: time.Hour, Interfaces: map[string]int{"lan0": lan0, "wan0": 10 - lan0},
+		return host.NewView(func(bool) (option.HostFacts, error) {
+			return option.HostFacts{Monotonic: time.Hour, Interfaces: map[string]int{"lan0": lan0, "wan0": 10 - lan0},
 				HardwareAddresses: map[string][]byte{"lan0": fmt.Append(nil, "card-", lan0)}}, nil
 		}, time.Now)
 	}
@@ -60,7 +60,7 @@ func (a *agent) onHost(lan0 int) Setup {
 // compareWith returns what keeps a rehearsal on one host from saying yes about another.
 func compareWith(t *testing.T, here, there Setup) finding.List {
 	r, _ := Run(t.Context(), here)
-	return r.Compare(t.Context(), "there", func(ctx context.Context, pin, name string) (Survey, error) {
+	return r.Compare(t.Context(), "there", func(ctx context.Context, pin, name string) (status.Survey, error) {
 		return Answer(ctx, there, pin, name)
 	}).With(finding.Harmful | finding.Suspect)
 }

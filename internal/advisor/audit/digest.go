@@ -14,31 +14,15 @@ import (
 	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/internal/throttle"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
+	"github.com/mapgossip/mapgossip/node/status"
 )
-
-// Digest describes the elements of a kernel map, so that two hosts can tell in which bytes their
-// maps differ. Members of different releases compare digests, so the computation never changes.
-//
-// An element has a raw form and a named form. The named form replaces the host's own interface
-// indexes and hardware addresses by the name of their interface. IP addresses are not replaced,
-// because a NAT with another address breaks all connections.
-//
-// Sums is a table of checksums, each a sum of hashes over all elements. It has one row for the
-// keys, and one for each column of the values. Each 32-bit word of a value belongs to one column. A
-// row has four sums: the raw or named key, combined with the raw or named column.
-type Digest struct {
-	Shape      string   `json:"shape"`
-	Elements   int      `json:"elements"`
-	Interfaces uint64   `json:"interfaces"` // Interfaces is a hash of the names and indexes of the host's interfaces.
-	Sums       []uint64 `json:"sums"`
-}
 
 const (
 	wordBytes  = 4
 	maxColumns = 256 // Word i of a value belongs to column i % maxColumns.
 )
 
-// form selects the raw or the named form of a key or a value; see Digest.
+// form selects the raw or the named form of a key or a value; see status.Digest.
 type form int
 
 const (
@@ -47,19 +31,21 @@ const (
 	forms
 )
 
-// sum returns one sum of a row. Row 0 is the keys, and row 1 the first column.
-func (d Digest) sum(row int, key, value form) *uint64 {
+// sumAt returns one sum of a row. Row 0 is the keys, and row 1 the first column.
+func sumAt(d status.Digest, row int, key, value form) *uint64 {
 	return &d.Sums[(form(row)*forms+key)*forms+value]
 }
 
-func (d Digest) rows() int { return len(d.Sums) / int(forms*forms) }
+func rowsOf(d status.Digest) int { return len(d.Sums) / int(forms*forms) }
 
 // lacksMostOf reports whether the other host's map is populated and this host's has less than half
 // as many elements. An array has the same number of elements on both hosts, so it counts as empty
 // if all its values are zero.
-func (d Digest) lacksMostOf(there Digest) bool {
-	blank := func(d Digest) bool { return !slices.ContainsFunc(d.Sums, func(sum uint64) bool { return sum != 0 }) }
-	return 2*d.Elements < there.Elements || d.Elements > 1 && blank(d) && !blank(there)
+func lacksMostOf(here, there status.Digest) bool {
+	blank := func(d status.Digest) bool {
+		return !slices.ContainsFunc(d.Sums, func(sum uint64) bool { return sum != 0 })
+	}
+	return 2*here.Elements < there.Elements || (here.Elements > 1 && blank(here) && !blank(there))
 }
 
 // identity has the interface indexes and hardware addresses of a host, which may appear in its maps
@@ -113,10 +99,10 @@ func mix(h uint64) uint64 {
 
 // digestOf computes the Digest of a whole map, using at most half a CPU. The scan does not mark
 // elements of an LRU map as used.
-func digestOf(ctx context.Context, m scan.Map, id identity) (Digest, error) {
+func digestOf(ctx context.Context, m scan.Map, id identity) (status.Digest, error) {
 	shape := m.Shape()
 	columns := min((shape.ValueBytes+wordBytes-1)/wordBytes, maxColumns)
-	d := Digest{Shape: fmt.Sprintf("%s with keys of %d and values of %d bytes", shape.Type, shape.KeyBytes, shape.ValueBytes),
+	d := status.Digest{Shape: fmt.Sprintf("%s with keys of %d and values of %d bytes", shape.Type, shape.KeyBytes, shape.ValueBytes),
 		Sums: make([]uint64, (1+columns)*int(forms*forms))}
 	for _, index := range slices.Sorted(maps.Keys(id.interfaces)) {
 		d.Interfaces = mix(d.Interfaces ^ hash([]byte(id.interfaces[index])) + uint64(index))
@@ -133,8 +119,8 @@ func digestOf(ctx context.Context, m scan.Map, id identity) (Digest, error) {
 			hashes := [forms]uint64{hash(key), hash(buffer)}
 			d.Elements++
 			if !shape.IsArray() { // The keys of an array are the same on every host.
-				*d.sum(0, raw, raw) += hashes[raw]
-				*d.sum(0, named, raw) += hashes[named]
+				*sumAt(d, 0, raw, raw) += hashes[raw]
+				*sumAt(d, 0, named, raw) += hashes[named]
 			}
 			for f := range forms {
 				words[f] = words[f][:0]
@@ -149,8 +135,8 @@ func digestOf(ctx context.Context, m scan.Map, id identity) (Digest, error) {
 				}
 				for _, word := range slices.Compact(words[f]) {
 					row := 1 + int(word>>32)%maxColumns
-					*d.sum(row, raw, f) += mix(hashes[raw] ^ word)
-					*d.sum(row, named, f) += mix(hashes[named] ^ word)
+					*sumAt(d, row, raw, f) += mix(hashes[raw] ^ word)
+					*sumAt(d, row, named, f) += mix(hashes[named] ^ word)
 				}
 			}
 		}
@@ -194,7 +180,7 @@ func (m meaning) only(members []code.Member) meaning {
 }
 
 // difference describes where two maps differ in a way that matters to their programs, or returns "".
-func (m meaning) difference(here, there Digest) string {
+func (m meaning) difference(here, there status.Digest) string {
 	switch {
 	case here.Shape != there.Shape || len(here.Sums) != len(there.Sums):
 		return fmt.Sprintf("it is a %s here, and a %s there", here.Shape, there.Shape)
@@ -207,7 +193,7 @@ func (m meaning) difference(here, there Digest) string {
 	}
 	why := fmt.Sprintf("its keys differ (%s here, %d there)", phrase.Count(here.Elements, "element"), there.Elements)
 	for _, key := range keyForms {
-		if *here.sum(0, key, raw) != *there.sum(0, key, raw) {
+		if *sumAt(here, 0, key, raw) != *sumAt(there, 0, key, raw) {
 			continue
 		}
 		why = m.firstDifference(here, there, key)
@@ -220,15 +206,17 @@ func (m meaning) difference(here, there Digest) string {
 
 // firstDifference describes the first column in which the values of two maps differ, or returns "".
 // Elements are matched by the given form of their keys.
-func (m meaning) firstDifference(here, there Digest, key form) string {
-	for column := range here.rows() - 1 {
+func (m meaning) firstDifference(here, there status.Digest, key form) string {
+	for column := range rowsOf(here) - 1 {
 		read := false
 		isInterface := false
 		for word := column; word*wordBytes < m.valueBytes; word += maxColumns {
 			read = read || !m.unread[word]
 			isInterface = isInterface || m.interfaces[word]
 		}
-		equal := func(value form) bool { return *here.sum(1+column, key, value) == *there.sum(1+column, key, value) }
+		equal := func(value form) bool {
+			return *sumAt(here, 1+column, key, value) == *sumAt(there, 1+column, key, value)
+		}
 		place := fmt.Sprintf("value[%d:%d]", column*wordBytes, min((column+1)*wordBytes, m.valueBytes))
 		switch {
 		case !read, equal(named), equal(raw) && !isInterface:

@@ -14,32 +14,15 @@ import (
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/scan"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/status"
 )
-
-// Survey is a member's description of its kernel maps, which another member requests for a
-// rehearsal. The JSON names are a contract.
-type Survey struct {
-	Shared   []string  `json:"shared"` // Shared has the targets of the maps that the member replicates.
-	Suspects []Suspect `json:"suspects"`
-	Digest   Digest    `json:"digest"` // Digest describes the map that the query named.
-}
-
-// Suspect describes bytes of a replicated map that seem to be valid on one host only. The other
-// member reports them because values that a daemon writes reveal this only on the daemon's host. If
-// Settings is empty, the whole map is suspect, and Evidence continues a sentence that begins with
-// the map's name.
-type Suspect struct {
-	Map      string   `json:"map"`
-	Evidence string   `json:"evidence"`
-	Settings []string `json:"settings"` // Any one of these configuration lines resolves the suspicion.
-}
 
 // unusedEvidence is part of the protocol between members, because Compare recognizes this exact text.
 const unusedEvidence = "is used by no program: check that its target is not an old pin"
 
 // Answer answers another member's Ask. It reads only the replicated maps and the maps that are
 // related to them.
-func Answer(ctx context.Context, s Setup, pin, name string) (answer Survey, err error) {
+func Answer(ctx context.Context, s Setup, pin, name string) (answer status.Survey, err error) {
 	if probe, mapName, is := strings.Cut(name, probeMark); is {
 		return s.answerProbe(ctx, probe, mapName)
 	}
@@ -50,23 +33,23 @@ func Answer(ctx context.Context, s Setup, pin, name string) (answer Survey, err 
 	for _, c := range s.Configs {
 		answer.Shared = append(answer.Shared, c.Target)
 		if why := c.Unsent(); why != "" {
-			answer.Suspects = append(answer.Suspects, Suspect{Map: c.Name, Evidence: why})
+			answer.Suspects = append(answer.Suspects, status.Suspect{Map: c.Name, Evidence: why})
 		}
 	}
 	r, _ := Run(ctx, s) // If the code cannot be read, the sampled elements still give evidence.
 	for _, f := range r.Findings.OfKind(finding.UnusedMap).With(finding.Harmful) {
-		answer.Suspects = append(answer.Suspects, Suspect{Map: f.Map, Evidence: unusedEvidence})
+		answer.Suspects = append(answer.Suspects, status.Suspect{Map: f.Map, Evidence: unusedEvidence})
 	}
 	if !r.hidesInner {
 		// No program here uses these maps, so each holds a daemon's own state or is left over from
 		// an earlier load. The asking member decides: if its programs use the map, the pin on this
 		// host is a leftover.
 		for _, name := range r.ofDaemons {
-			answer.Suspects = append(answer.Suspects, Suspect{Map: name, Evidence: unusedEvidence})
+			answer.Suspects = append(answer.Suspects, status.Suspect{Map: name, Evidence: unusedEvidence})
 		}
 	}
 	for _, f := range append(r.Findings.OfKind(finding.MissingField), r.guesses...) {
-		answer.Suspects = append(answer.Suspects, Suspect{f.Map, strings.TrimPrefix(f.Evidence, "map "+f.Map+": "), f.Answers})
+		answer.Suspects = append(answer.Suspects, status.Suspect{Map: f.Map, Evidence: strings.TrimPrefix(f.Evidence, "map "+f.Map+": "), Settings: f.Answers})
 	}
 	return answer, ctx.Err()
 }
@@ -74,7 +57,7 @@ func Answer(ctx context.Context, s Setup, pin, name string) (answer Survey, err 
 // digestRelated returns the Digest of a map that is related to the replicated maps; see reach. A name
 // may stand for several equal maps, as when a program is loaded once for each interface. A pin that no
 // program is known to use is the last resort, because it may be left over from an earlier load.
-func (s Setup) digestRelated(ctx context.Context, pin, name string) (Digest, error) {
+func (s Setup) digestRelated(ctx context.Context, pin, name string) (status.Digest, error) {
 	programs, err := s.Kernel.Programs()
 	replicated, _ := s.replicated()
 	pins := s.pins()
@@ -90,7 +73,7 @@ func (s Setup) digestRelated(ctx context.Context, pin, name string) (Digest, err
 		if path.IsAbs(pin) && slices.ContainsFunc(s.Configs, func(c option.Parsed) bool { return path.Dir(path.Clean(pin)) == path.Dir(c.Target) }) {
 			return s.digestUnshared(ctx, unshared{pins: []string{pin}})
 		}
-		return Digest{}, cmp.Or(err, errors.New("its programs use no map of that name"))
+		return status.Digest{}, cmp.Or(err, errors.New("its programs use no map of that name"))
 	}
 	first, err := s.digestUnshared(ctx, found[0])
 	for _, m := range found[1:] {
@@ -103,7 +86,7 @@ func (s Setup) digestRelated(ctx context.Context, pin, name string) (Digest, err
 
 // digestUnshared returns the Digest of a map that is not replicated. For .rodata, it reads the copy
 // in Setup.Constants.
-func (s Setup) digestUnshared(ctx context.Context, of unshared) (Digest, error) {
+func (s Setup) digestUnshared(ctx context.Context, of unshared) (status.Digest, error) {
 	if copied, has := s.Constants[of.ID]; has {
 		return s.digest(ctx, copied)
 	}
@@ -112,17 +95,17 @@ func (s Setup) digestUnshared(ctx context.Context, of unshared) (Digest, error) 
 		err = fmt.Errorf("its agent can read only maps with a pin (let your loader pin the map, or run '%s' on that host)", pinCommand(of.ID, of.Name))
 	}
 	if err != nil {
-		return Digest{}, err
+		return status.Digest{}, err
 	}
 	defer m.Close()
 	return s.digest(ctx, m)
 }
 
 // digest returns the Digest of a map of this host.
-func (s Setup) digest(ctx context.Context, m scan.Map) (Digest, error) {
+func (s Setup) digest(ctx context.Context, m scan.Map) (status.Digest, error) {
 	view := s.view()
 	if err := view.Begin(false); err != nil {
-		return Digest{}, err
+		return status.Digest{}, err
 	}
 	id := identity{make(map[uint32]string), view.Host().HardwareAddresses}
 	indexes, _ := view.Host().Interfaces.Indexes()

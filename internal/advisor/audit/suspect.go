@@ -12,6 +12,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // Neither host can judge host-specific bytes alone. A standby's map is empty, or has the times and
@@ -93,14 +94,14 @@ func (s Setup) examine(ctx context.Context, m Map, probe schema.Field, watch boo
 }
 
 // answerProbe answers another member's request to examine the values of one field in a replicated map.
-func (s Setup) answerProbe(ctx context.Context, probe, mapName string) (Survey, error) {
+func (s Setup) answerProbe(ctx context.Context, probe, mapName string) (status.Survey, error) {
 	fields, _ := schema.ParseFields(probe)
 	i := slices.IndexFunc(s.Maps, func(m Map) bool { return m.Name == mapName })
 	if i < 0 || len(fields) != 1 {
-		return Survey{}, fmt.Errorf("it replicates no map %s that can have the field %s", mapName, probe)
+		return status.Survey{}, fmt.Errorf("it replicates no map %s that can have the field %s", mapName, probe)
 	}
 	text, err := json.Marshal(s.examine(ctx, s.Maps[i], fields[0], true))
-	return Survey{Suspects: []Suspect{{Map: mapName, Evidence: string(text)}}}, err
+	return status.Survey{Suspects: []status.Suspect{{Map: mapName, Evidence: string(text)}}}, err
 }
 
 // weigh returns the finding about bytes that may be host-specific, or nil if the values on both
@@ -135,7 +136,7 @@ func (s Setup) weigh(ctx context.Context, m Map, f sample.Advised, ask Ask) find
 }
 
 // weighAll returns the findings about the bytes of a map that this host or the other member suspects.
-func (s Setup) weighAll(ctx context.Context, m Map, member string, theirs []Suspect, ask Ask) (list finding.List) {
+func (s Setup) weighAll(ctx context.Context, m Map, member string, theirs []status.Suspect, ask Ask) (list finding.List) {
 	all := m.sampler.Suspects()
 	for _, their := range theirs {
 		if their.Map != m.Name || len(their.Settings) == 0 {

@@ -14,6 +14,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
+	"github.com/mapgossip/mapgossip/node/option"
 	_ "github.com/mapgossip/mapgossip/test/raceproc"
 )
 
@@ -30,7 +31,9 @@ func withMembers(uptime time.Duration, names ...string) (*agent, Setup) {
 	a.flows.SetUses(use(code.Reads))
 	a.maps[0].ID = a.flows.Shape().ID
 	s, _ := OfAgent(a, func() *host.View {
-		return host.NewView(func(bool) (host.Facts, error) { return host.Facts{Monotonic: uptime + time.Since(began)}, nil }, time.Now)
+		return host.NewView(func(bool) (option.HostFacts, error) {
+			return option.HostFacts{Monotonic: uptime + time.Since(began)}, nil
+		}, time.Now)
 	}, a.configured, a.maps)
 	return a, s
 }

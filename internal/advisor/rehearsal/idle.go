@@ -7,6 +7,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
 	"github.com/mapgossip/mapgossip/internal/phrase"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // cleanupDelay is the slack for a program's cleanup and its agent. An element may be idle for twice
@@ -56,7 +57,7 @@ func (t *tally) askIdle(m *Map) {
 			return
 		}
 		line := name + ": " + phrase.Duration(sample.GuessTimeout(idle.longest))
-		t.Questions = append(t.Questions, Question{Map: m.Name, Kind: KindIdle, Settings: []string{line},
+		t.Questions = append(t.Questions, status.Question{Map: m.Name, Kind: status.QuestionIdle, Settings: []string{line},
 			Text: fmt.Sprintf("map %s: %s keeps idle elements for more than twice the %s of %s, so a failover may lose idle connections: write '%s', or the longest timeout of your program",
 				m.Name, t.Host, name, phrase.Duration(timeout), line)})
 	}

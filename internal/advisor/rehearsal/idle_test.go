@@ -7,6 +7,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 func (m *fakeMap) Idle(e crdt.Entry) (time.Duration, bool) {
@@ -47,12 +48,12 @@ func TestIdle(t *testing.T) {
 		m.IdleTimeout, m.idle = time.Minute, map[uint32]time.Duration{1: long}
 		test.change(v, m)
 		_, r := v.summary(t)
-		r.Revise(nil, v.host.Maps) // An audit by root must not drop the question.
+		Revise(&r, nil, v.host.Maps) // An audit by root must not drop the question.
 		var lines []string
 		for _, q := range r.Questions {
 			lines = append(lines, q.Settings...)
 		}
-		if got := strings.Join(lines, ", "); got != test.want || (r.Verdict == CannotTell) != (got != "") {
+		if got := strings.Join(lines, ", "); got != test.want || (r.Verdict == status.VerdictCannotTell) != (got != "") {
 			t.Errorf("%s: %s with %q, want %q", name, r.Verdict, got, test.want)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/throttle"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // Under traffic, some entry is always in flight, and a cleanup on this host has often just deleted
@@ -54,7 +55,7 @@ type postponed struct {
 // postpone queues the connection in r.path for awaitPostponed if its obstacle may be temporary, and
 // reports whether it did.
 func (r *run) postpone(t *tally, why cause) bool {
-	if why.kind != KindRemoved && why.kind != KindLate || len(r.postponed) >= maxLate ||
+	if why.kind != status.ObstacleRemoved && why.kind != status.ObstacleLate || len(r.postponed) >= maxLate ||
 		slices.ContainsFunc(r.path, func(e element) bool { return e.late }) { // awaitLate has already waited for late entries.
 		return false
 	}
@@ -126,7 +127,7 @@ func (r *run) recheck(p *postponed, first element) bool {
 		p.seen = time.Now()
 		return false
 	}
-	return p.why.kind == KindLate || time.Since(p.seen) >= steady
+	return p.why.kind == status.ObstacleLate || time.Since(p.seen) >= steady
 }
 
 // awaitBehind waits for the other live members to work off the keys that they report as pending,

@@ -11,6 +11,7 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // maxLate is how many late entries of a map a rehearsal remembers. It only counts the rest.
@@ -43,7 +44,7 @@ func (r *run) queryLate(ctx context.Context) error {
 				return err != nil, nil
 			})
 			if err != nil { // If ctx has ended or the replicator has stopped, the rehearsal fails.
-				t.note(cause{c.Name, KindBehind, err.Error()})
+				t.note(cause{c.Name, status.ObstacleBehind, err.Error()})
 			}
 		}
 	})
@@ -191,7 +192,7 @@ func (r *run) walkLate(ctx context.Context, name string) error {
 				return err
 			}
 		}
-		t.add(cause{name, KindLate, ""}, late.more)
+		t.add(cause{name, status.ObstacleLate, ""}, late.more)
 	}
 	return nil
 }

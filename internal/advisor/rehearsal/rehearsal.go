@@ -13,33 +13,8 @@ import (
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/phrase"
+	"github.com/mapgossip/mapgossip/node/status"
 )
-
-// Rehearsal says what would happen to the connections of another host if that host died now:
-// whether the programs of this host would find them. The JSON names are a contract.
-type Rehearsal struct {
-	Host  string `json:"host"`  // Host is the node ID of the other host.
-	State string `json:"state"` // State is the member's state: alive, suspect, dead or left.
-	// Counted is the unit of the numbers: "connections", "entries" (no map has keeps) or
-	// "connections and other entries".
-	Counted   string     `json:"counted"`
-	Total     int        `json:"total"`     // Total is how many connections the other host has.
-	GoOn      int        `json:"go_on"`     // GoOn is how many of them would survive on this host.
-	Takeover  bool       `json:"takeover"`  // Takeover is true if they survive only after a takeover, because some maps are on standby.
-	OK        bool       `json:"ok"`        // OK is true if the verdict is yes.
-	Obstacles []Obstacle `json:"obstacles"` // Obstacles are sorted by the number of lost connections, highest first.
-
-	// Verdict is "no" if there are obstacles, else "cannot tell" if there are questions, else "yes".
-	Verdict   string     `json:"verdict"`
-	Questions []Question `json:"questions"`
-	ReadCode  bool       `json:"read_code"` // ReadCode is true if the code of the programs was read.
-
-	// NoticeDelay is how long the other host takes to notice a new connection, or 0 if unknown. A
-	// crash would lose any connection that is more recent, whatever the verdict. MapDelays has that
-	// delay for each map.
-	NoticeDelay float64            `json:"notice_delay_seconds,omitempty"`
-	MapDelays   map[string]float64 `json:"map_notice_delay_seconds,omitempty"`
-}
 
 // run is the state of one call of Run.
 type run struct {
@@ -69,7 +44,7 @@ type run struct {
 
 // tally accumulates the Rehearsal of one member.
 type tally struct {
-	Rehearsal
+	status.Rehearsal
 	member    gossip.Member
 	summaries []gossip.MapView
 	findings  finding.List
@@ -119,7 +94,7 @@ func Select(members []gossip.Member, self, name string) ([]gossip.Member, error)
 
 // Run returns a Rehearsal for each of the members, in their order. It takes some seconds for a million
 // entries, and waits for temporary obstacles to clear. It fails only if the view fails or ctx is done.
-func Run(ctx context.Context, view View, members []gossip.Member) (list []Rehearsal, err error) {
+func Run(ctx context.Context, view View, members []gossip.Member) (list []status.Rehearsal, err error) {
 	r := run{view: view, tallies: make(map[string]*tally), unused: make(map[string]bool), overflow: make(map[string]int),
 		counted: make(map[string][]uint64), dangling: make(map[linkID]int), begins: make(map[string]int), maps: make(map[string]*Map)}
 	r.host, err = view.Host(ctx)
@@ -144,7 +119,7 @@ func Run(ctx context.Context, view View, members []gossip.Member) (list []Rehear
 		}
 	}
 	for _, m := range members {
-		r.tallies[m.Node] = &tally{Rehearsal: Rehearsal{Host: m.Node, State: m.State, Counted: unit(r.order), Questions: []Question{}, ReadCode: r.audited.ReadCode}, member: m,
+		r.tallies[m.Node] = &tally{Rehearsal: status.Rehearsal{Host: m.Node, State: m.State, Counted: unit(r.order), Questions: []status.Question{}, ReadCode: r.audited.ReadCode}, member: m,
 			ends: make(map[cause]int), late: make(map[string]*lateEntries), behind: make(map[string]int), idle: make(map[string]idleness), unknown: make(map[string]int)}
 	}
 	for _, step := range []func(context.Context) error{r.queryMaps, r.compare, r.queryLate, r.awaitLate, r.countUnknown, view.Sweep, r.measureOverflow, r.walk, r.awaitPostponed, r.awaitBehind, r.awaitHealthy} {
@@ -152,7 +127,7 @@ func Run(ctx context.Context, view View, members []gossip.Member) (list []Rehear
 			return nil, err
 		}
 	}
-	list = make([]Rehearsal, len(members))
+	list = make([]status.Rehearsal, len(members))
 	for i, m := range members {
 		if err := r.read(ctx, func() { list[i] = r.conclude(r.tallies[m.Node]) }); err != nil {
 			return nil, err
@@ -164,7 +139,7 @@ func Run(ctx context.Context, view View, members []gossip.Member) (list []Rehear
 // compare completes the audit by comparing this host's maps with those of each member.
 func (r *run) compare(ctx context.Context) error {
 	return r.eachMember(ctx, func(t *tally) {
-		t.findings = Compare(ctx, r.audited, t.Rehearsal, func(ctx context.Context, pin, name string) (audit.Survey, error) {
+		t.findings = Compare(ctx, r.audited, t.Rehearsal, func(ctx context.Context, pin, name string) (status.Survey, error) {
 			return r.view.Survey(ctx, t.Host, pin, name)
 		})
 	})

@@ -18,6 +18,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	"github.com/mapgossip/mapgossip/node/status"
 	_ "github.com/mapgossip/mapgossip/test/raceproc"
 )
 
@@ -77,8 +78,8 @@ func (v *fakeView) Host(context.Context) (Host, error) {
 func (v *fakeView) Audit(context.Context) (*audit.Result, error) {
 	return &audit.Result{Findings: v.findings, ReadCode: true}, nil
 }
-func (v *fakeView) Survey(context.Context, string, string, string) (audit.Survey, error) {
-	return audit.Survey{}, v.surveyErr
+func (v *fakeView) Survey(context.Context, string, string, string) (status.Survey, error) {
+	return status.Survey{}, v.surveyErr
 }
 func (v *fakeView) Carriers() map[string]gossip.Carriers { return nil }
 func (v *fakeView) Members() []gossip.Member {
@@ -160,7 +161,7 @@ func newView() *fakeView {
 }
 
 // summary runs a rehearsal, and returns a text such as "7 of 10 entries; 3 room flows".
-func (v *fakeView) summary(t *testing.T) (string, Rehearsal) {
+func (v *fakeView) summary(t *testing.T) (string, status.Rehearsal) {
 	t.Helper()
 	all, err := Run(t.Context(), v, []gossip.Member{v.there})
 	if err != nil || len(all) != 1 {
@@ -177,7 +178,7 @@ func (v *fakeView) summary(t *testing.T) (string, Rehearsal) {
 	for _, q := range r.Questions {
 		text += strings.TrimRight(fmt.Sprintf("; ? %s %s", q.Kind, q.Map), " ")
 	}
-	if r.GoOn+ends != r.Total || r.OK != (len(r.Obstacles)+len(r.Questions) == 0) || r.OK != (r.Verdict == Yes) || (r.Verdict == No) != (len(r.Obstacles) > 0) {
+	if r.GoOn+ends != r.Total || r.OK != (len(r.Obstacles)+len(r.Questions) == 0) || r.OK != (r.Verdict == status.VerdictYes) || (r.Verdict == status.VerdictNo) != (len(r.Obstacles) > 0) {
 		t.Errorf("the numbers do not add up: %+v", r)
 	}
 	return text, r
@@ -368,10 +369,10 @@ func TestFindings(t *testing.T) {
 	if !strings.Contains(r.Obstacles[0].Text, "ports. Add free: next=PORT to") || !strings.Contains(r.Obstacles[1].Text, ": value.seen: time, key.port: interface: ") {
 		t.Errorf("%+v", r.Obstacles)
 	}
-	if hosts := []Rehearsal{r}; AddFindings(hosts, v.findings, v.host.Maps) {
+	if hosts := []status.Rehearsal{r}; AddFindings(hosts, v.findings, v.host.Maps) {
 		t.Errorf("added twice: %+v", hosts)
 	}
-	if hosts := []Rehearsal{{OK: true}}; !AddFindings(hosts, v.findings, v.host.Maps) || hosts[0].OK || len(hosts[0].Obstacles) != 3 {
+	if hosts := []status.Rehearsal{{OK: true}}; !AddFindings(hosts, v.findings, v.host.Maps) || hosts[0].OK || len(hosts[0].Obstacles) != 3 {
 		t.Errorf("%+v", hosts)
 	}
 }
@@ -379,9 +380,9 @@ func TestFindings(t *testing.T) {
 // TestEachCauseOnce checks that many missing interfaces of one map become one obstacle, which
 // counts all their connections.
 func TestEachCauseOnce(t *testing.T) {
-	all := []Obstacle{{"other", KindInterface, 3, "wan0"}}
+	all := []status.Obstacle{{"other", status.ObstacleInterface, 3, "wan0"}}
 	for i := range 56 {
-		all = append(all, Obstacle{"flows", KindInterface, 2, fmt.Sprint("index ", i)})
+		all = append(all, status.Obstacle{"flows", status.ObstacleInterface, 2, fmt.Sprint("index ", i)})
 	}
 	if got := foldNames(all); len(got) != 2 || got[0].Ends != 112 || !strings.HasPrefix(got[0].Text, "index 0; 55 more") || got[1].Text != "wan0" {
 		t.Errorf("%+v", got)
@@ -405,8 +406,8 @@ func TestNoEvidence(t *testing.T) {
 			t.Errorf("got %s, want %s", got, want)
 		}
 	}
-	earlier := Rehearsal{OK: true}
-	if earlier.Complete(); earlier.OK || earlier.Verdict != CannotTell {
+	earlier := status.Rehearsal{OK: true}
+	if earlier.Complete(); earlier.OK || earlier.Verdict != status.VerdictCannotTell {
 		t.Errorf("%+v", earlier)
 	}
 }

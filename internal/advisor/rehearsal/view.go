@@ -10,6 +10,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // View is the replicator as a rehearsal sees it. No method changes a store or a kernel map. Once the
@@ -26,7 +27,7 @@ type View interface {
 	Audit(ctx context.Context) (*audit.Result, error)
 	// Survey queries another member about its map with this pin or name. If both are empty, it asks
 	// which maps the member replicates.
-	Survey(ctx context.Context, member, pin, name string) (audit.Survey, error)
+	Survey(ctx context.Context, member, pin, name string) (status.Survey, error)
 
 	// Members returns all known members, this one included.
 	Members() []gossip.Member

@@ -14,6 +14,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/private"
 	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 const (
@@ -181,7 +182,7 @@ func (r *run) count(t *tally, first element) {
 	}
 	// A full LRU map under traffic has always evicted some old elements since its last scan. That
 	// is normal, so these connections are not counted.
-	if elements := first.in.Elements; why.kind == KindRemoved && elements.MayEvict(first.slot, first.entry) && !elements.Has(first.entry) {
+	if elements := first.in.Elements; why.kind == status.ObstacleRemoved && elements.MayEvict(first.slot, first.entry) && !elements.Has(first.entry) {
 		return
 	}
 	r.noteIdle(t)
@@ -203,7 +204,7 @@ func (r *run) follow(t *tally, from element) (broken cause) {
 	for i, link := range from.in.Compiled {
 		to := r.mapNamed(link.To)
 		if to.Elements == nil {
-			return cause{link.To, KindMap, ""}
+			return cause{link.To, status.ObstacleMap, ""}
 		}
 		key, fits := from.in.Elements.Refer(i, from.entry)
 		if !fits {
@@ -238,31 +239,31 @@ func (r *run) obstacleTo(t *tally, e element) cause {
 	m := e.in
 	switch {
 	case e.late:
-		return cause{m.Name, KindLate, ""}
+		return cause{m.Name, status.ObstacleLate, ""}
 	case m.Unusable != nil:
-		return cause{m.Name, KindMap, ""}
+		return cause{m.Name, status.ObstacleMap, ""}
 	case r.unused[m.Name]:
-		return cause{m.Name, KindProgram, ""}
+		return cause{m.Name, status.ObstacleProgram, ""}
 	case m.Direction == option.DirectionSend:
-		return cause{m.Name, KindDirection, ""}
+		return cause{m.Name, status.ObstacleDirection, ""}
 	case m.Frozen:
-		return cause{m.Name, KindFrozen, ""}
+		return cause{m.Name, status.ObstacleFrozen, ""}
 	case m.Elements.IsTaken(e.entry):
-		return cause{m.Name, KindRefused, "this host has its own elements with the same keys, which the option only leaves out"}
+		return cause{m.Name, status.ObstacleRefused, "this host has its own elements with the same keys, which the option only leaves out"}
 	}
 	if kind, why := missingName(m, e.entry); why != "" {
 		return cause{m.Name, kind, why}
 	}
 	if t.passedOnlyHere(m, e.entry) {
-		return cause{m.Name, KindTime, ""}
+		return cause{m.Name, status.ObstacleTime, ""}
 	}
 	r.lookups++
 	pending, evicted := m.Elements.Lacks(e.slot)
 	present := m.Elements.Has(e.entry)
-	full := cause{m.Name, KindRoom, ""}
+	full := cause{m.Name, status.ObstacleRoom, ""}
 	switch {
 	case m.Standby && !r.host.HasRole:
-		return cause{m.Name, KindStandby, ""}
+		return cause{m.Name, status.ObstacleStandby, ""}
 	case m.Standby && !present && t.ends[full] < r.overflow[m.Name]:
 		return full
 	case m.Standby:
@@ -273,11 +274,11 @@ func (r *run) obstacleTo(t *tally, e element) cause {
 	case evicted, m.Into != "" && m.WritableReason != "" && !pending, pending && errors.Is(m.Refusal, mapwatch.ErrFull):
 		return full
 	case pending && m.Refusal != nil:
-		return cause{m.Name, KindRefused, private.Reveal(m.Refusal)}
+		return cause{m.Name, status.ObstacleRefused, private.Reveal(m.Refusal)}
 	case pending:
-		return cause{m.Name, KindLate, ""}
+		return cause{m.Name, status.ObstacleLate, ""}
 	}
-	return cause{m.Name, KindRemoved, ""}
+	return cause{m.Name, status.ObstacleRemoved, ""}
 }
 
 // passedOnlyHere reports whether a time of an entry has passed by this host's clock, and not yet by
@@ -300,7 +301,7 @@ func missingName(m *Map, e crdt.Entry) (kind, why string) {
 		if waits {
 			why += ": add that row on this host"
 		}
-		return KindRow, why
+		return status.ObstacleRow, why
 	}
 	var missing *schema.MissingInterface
 	switch {
@@ -310,5 +311,5 @@ func missingName(m *Map, e crdt.Entry) (kind, why string) {
 	default:
 		why += ": create it, or give the one in its place this second name: ip link property add dev NAME altname " + missing.Name
 	}
-	return KindInterface, why
+	return status.ObstacleInterface, why
 }

@@ -7,15 +7,16 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/host"
+	"github.com/mapgossip/mapgossip/node/option"
 )
 
 // Uptime is the initial value of a fake host's monotonic clock.
 const Uptime = time.Hour
 
 // Facts returns a replacement for host.Read that describes a fake host without network interfaces.
-func Facts() func(jiffies bool) (host.Facts, error) {
+func Facts() func(jiffies bool) (option.HostFacts, error) {
 	booted := time.Now().Add(-Uptime)
-	return func(bool) (host.Facts, error) { return host.Facts{Monotonic: time.Since(booted)}, nil }
+	return func(bool) (option.HostFacts, error) { return option.HostFacts{Monotonic: time.Since(booted)}, nil }
 }
 
 // View returns a host.View of a new fake host.
