@@ -88,26 +88,14 @@ func (echoCounterEditor) Load(_ context.Context, _ string, _ io.Reader, o node.L
 	return node.WriteReport{Map: fmt.Sprint("counters ", o.Counters)}, nil
 }
 
-func TestCountersAreSetOrRefused(t *testing.T) {
-	released := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		answer(w, http.StatusBadRequest, Error{`unknown parameter "counters": /index.txt lists the parameters`})
-	})
-	for _, test := range []struct {
-		agent     http.Handler
-		put, load string
-	}{
-		{newMux(echoCounterEditor{}, nil), "counters of k v", "counters true"},
-		{newMux(echoEditor{}, nil), "method PutCounters", "method PutCounters"},
-		{released, "release before 0.7.0", "release before 0.7.0"},
-	} {
-		server := httptest.NewServer(test.agent)
-		defer server.Close()
-		c := Client{At: []Endpoint{{"tcp", server.Listener.Addr().String()}}}
-		if a, err := c.PutCounters(t.Context(), "m", "k", "v"); !strings.Contains(fmt.Sprint(a.Value.Map, err), test.put) {
-			t.Errorf("put: %q, %v; want %s", a.Value.Map, err, test.put)
-		}
-		if a, err := c.Load(t.Context(), "m", strings.NewReader("k"), node.LoadOptions{Counters: true}); !strings.Contains(fmt.Sprint(a.Value.Map, err), test.load) {
-			t.Errorf("load: %q, %v; want %s", a.Value.Map, err, test.load)
-		}
+func TestCountersReachTheNode(t *testing.T) {
+	server := httptest.NewServer(newMux(echoCounterEditor{}, nil))
+	defer server.Close()
+	c := Client{At: []Endpoint{{"tcp", server.Listener.Addr().String()}}}
+	if a, err := c.PutCounters(t.Context(), "m", "k", "v"); err != nil || a.Value.Map != "counters of k v" {
+		t.Errorf("put: %q, %v", a.Value.Map, err)
+	}
+	if a, err := c.Load(t.Context(), "m", strings.NewReader("k"), node.LoadOptions{Counters: true}); err != nil || a.Value.Map != "counters true" {
+		t.Errorf("load: %q, %v", a.Value.Map, err)
 	}
 }

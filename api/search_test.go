@@ -14,7 +14,6 @@ import (
 
 	"github.com/mapgossip/mapgossip/api/fake"
 	"github.com/mapgossip/mapgossip/gossip/simnet"
-	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/node/status"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
@@ -54,7 +53,7 @@ func TestSearch(t *testing.T) {
 	})
 }
 
-// TestSearchRefuses: a search is for operators, and needs a Node that can search.
+// TestSearchRefuses: a search is for operators.
 func TestSearchRefuses(t *testing.T) {
 	const path = "/v1/maps/flows/search"
 	n := fake.Node{State: fake.Well()}
@@ -62,13 +61,10 @@ func TestSearchRefuses(t *testing.T) {
 	if w := record(s.Handler, httptestRequest(t, http.MethodGet, path)); w.Code != http.StatusForbidden {
 		t.Errorf("another host gets %d %s", w.Code, w.Body)
 	}
-	if w := get(t, struct{ Node }{n}, http.MethodGet, path); w.Code != http.StatusNotImplemented {
-		t.Errorf("a Node that cannot search answers %d %s", w.Code, w.Body)
-	}
 }
 
 // TestSearchWithFields: a search matches and shows elements as this host's kernel map has them, and
-// not in their shared form. It also works through a wrapper of the Node, as the agent has one.
+// not in their shared form. It also works through a wrapper that embeds the interface.
 func TestSearchWithFields(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -85,7 +81,7 @@ func TestSearchWithFields(t *testing.T) {
 		key := func(flow, ifindex uint32) string { return hex.EncodeToString(nodetest.ConntrackKey(flow, ifindex)) }
 		search := func(h *nodetest.FieldHost, query string, want ...string) (page status.Page) {
 			t.Helper()
-			w := get(t, struct{ *node.Node }{h.Node}, http.MethodGet, "/v1/maps/flows/search?"+query)
+			w := get(t, struct{ Node }{h.Node}, http.MethodGet, "/v1/maps/flows/search?"+query)
 			err := json.Unmarshal(w.Body.Bytes(), &page)
 			var got []string
 			for _, e := range page.Entries {

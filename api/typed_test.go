@@ -156,7 +156,6 @@ func TestWriteSaysWhoHasNotConfirmed(t *testing.T) {
 			t.Errorf("the map has %v", content)
 		}
 	})
-	wantAnswer(t, echoEditor{}, "POST /v1/maps/m/put?key=k&value=v&wait=1s", 501, "StatusWithin")
 }
 
 // slowReader takes the beginning of a stream only once resume is closed.
@@ -249,7 +248,6 @@ func TestWatchReportsLossOfTheLastWantedChange(t *testing.T) {
 			t.Errorf("events: %v", counts)
 		}
 	})
-	wantAnswer(t, fake.Node{}, "GET /v1/maps/flows/watch?present=1", 501, "FollowAfter")
 }
 
 // retyped is a Node whose kernel map is replaced by one with other names after the first change.

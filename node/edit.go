@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/netip"
 	"strings"
+	"time"
 
 	"github.com/mapgossip/mapgossip/internal/edit"
 	"github.com/mapgossip/mapgossip/internal/finding"
@@ -41,7 +42,7 @@ type WriteReport = status.WriteReport
 var ErrInput = edit.ErrInput
 
 // Put gives a key a new version with that value, even if the value is unchanged. The write counts
-// on every host, and makes this member the entry's owner. Both texts are in a form of ParseKeys.
+// on every host, and makes this member the entry's owner. Both texts are in a form of ParseKey.
 // The key must be complete and unambiguous; fields that the value omits are zero. A time field also
 // takes now, +1h, "in 1h", "1h ago" and RFC 3339. An empty value
 // stands for the default of the map's profile, and is an error without one. Put leaves count fields
@@ -70,6 +71,18 @@ func (n *Node) put(ctx context.Context, mapName, key, value string, o edit.Optio
 	}
 	report, err := m.Put(ctx, key, value, o)
 	return n.noteWrite(ctx, report, err)
+}
+
+// CheckExpires is for a program that puts an entry from JSON, whose members "time" and "expires" are
+// written and expires. An entry has no lifetime of its own, so Put cannot change when it expires.
+// CheckExpires returns a warning of that, or "" if expires is what a read of the entry has returned.
+// Call it before Put, with the same texts. It writes nothing, and has the errors of Put.
+func (n *Node) CheckExpires(ctx context.Context, mapName, key, value string, written, expires time.Time) (warning string, err error) {
+	m, err := n.editable(ctx, mapName)
+	if err != nil {
+		return "", err
+	}
+	return m.CheckExpires(ctx, key, value, edit.Lifetime{Written: written, Expires: expires})
 }
 
 // Delete is like Put, but deletes the key, whoever wrote it. An absent key is no error. A

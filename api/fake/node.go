@@ -1,5 +1,6 @@
 // Package fake has a Node for tests of what package api answers: it reports a fixed
-// status, and knows one map, flows, with one entry.
+// status, and knows one map, flows, with one entry. A test that needs other answers embeds the Node,
+// and overrides a method.
 //
 // Programs outside this module can rely only on what docs/embedding.md offers. Everything else
 // here may change with any release.
@@ -11,14 +12,15 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node"
 )
 
-// Node is an api.Node that reports what it was given.
+// Node is an api.Node that reports what it was given. Nothing changes its answers.
 type Node struct {
-	State node.Status
-	Err   error
+	State node.Status // State is the source of the status, the members, the maps and the verdicts.
+	Err   error       // Err, if set, is the error of queries and commands.
 }
 
 func (f Node) Members() []node.Member { return f.State.Members }
@@ -38,6 +40,30 @@ func (f Node) Remove(_ context.Context, member string) error {
 func (f Node) Status(context.Context) (node.Status, error) { return f.State, f.Err }
 func (f Node) Sync(context.Context) error                  { return f.Err }
 func (f Node) Observe(context.Context) node.Observation    { return node.Observation{Now: Now()} }
+
+// Board returns nil, because the Node has no findings besides those of State.
+func (f Node) Board() *finding.Board { return nil }
+
+// ReadyForRollout answers as Ready, but also says no while State has a RolloutHold.
+func (f Node) ReadyForRollout(ctx context.Context) (bool, []string) {
+	if f.State.RolloutHold != "" {
+		return false, []string{f.State.RolloutHold}
+	}
+	return f.Ready(ctx)
+}
+
+// StatusWithin returns State as if its evidence had at most that age.
+func (f Node) StatusWithin(_ context.Context, age time.Duration) (node.Status, error) {
+	s := f.State
+	s.Within = age.Seconds()
+	return s, f.Err
+}
+
+// Flush has no kernel map to read, and returns Err.
+func (f Node) Flush(context.Context) error { return f.Err }
+
+// Unfilled reports every map as filled.
+func (f Node) Unfilled(string) string { return "" }
 
 // known returns an error for any map other than flows.
 func (f Node) known(mapName string) error {
@@ -98,6 +124,18 @@ func (f Node) Follow(_ context.Context, mapName string, fn func(node.Change) err
 	}
 	return node.ErrStopped
 }
+
+// FollowAfter calls first, and then Follow.
+func (f Node) FollowAfter(ctx context.Context, mapName string, first func() error, fn func(node.Change) error) error {
+	if err := f.known(mapName); err != nil {
+		return err
+	}
+	if err := first(); err != nil {
+		return err
+	}
+	return f.Follow(ctx, mapName, fn)
+}
+
 func (f Node) SetRole(_ context.Context, role node.Role, maps ...string) ([]node.RoleReport, error) {
 	for _, name := range maps {
 		if err := f.known(name); err != nil {
@@ -118,6 +156,12 @@ func (f Node) Views(context.Context) ([]node.View, error) {
 		{Node: "lb-2", Error: "no answer within 3 s", Maps: []node.MapView{}, Members: []node.MemberView{}},
 	}, f.Err
 }
+
+// ViewsOf returns all Views, whatever the limits.
+func (f Node) ViewsOf(ctx context.Context, _ int, _ ...string) ([]node.View, error) {
+	return f.Views(ctx)
+}
+
 func (f Node) Copies(_ context.Context, mapName string, _ []byte) ([]node.Copy, error) {
 	e := Entry()
 	return []node.Copy{{Node: "lb-1", Self: true, Entry: &e}, {Node: "lb-2"}, {Node: "lb-3", Error: "no answer within 3 s"}}, f.known(mapName)
@@ -135,10 +179,16 @@ func (f Node) Diff(_ context.Context, mapName, member string, fn func(node.Diffe
 }
 func (f Node) Keys(context.Context) ([]node.MemberKeys, error) {
 	return []node.MemberKeys{
-		{Node: "lb-1", Self: true, Keys: []string{"0011223344556677", "8899aabbccddeeff"}, Kept: true},
+		f.OwnKeys(),
 		{Node: "lb-2", Error: "no answer within 3 s", Keys: []string{}},
 	}, f.Err
 }
+
+// OwnKeys returns the keys of lb-1.
+func (f Node) OwnKeys() node.MemberKeys {
+	return node.MemberKeys{Node: "lb-1", Self: true, Keys: []string{"0011223344556677", "8899aabbccddeeff"}, Kept: true}
+}
+
 func (f Node) InstallKey(ctx context.Context, _ []byte) ([]node.MemberKeys, error) {
 	return f.Keys(ctx)
 }

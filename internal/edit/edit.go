@@ -75,21 +75,33 @@ type Iteration struct {
 	CarryOut  func()            // CarryOut saves, sends and applies the writes so far.
 }
 
-// Put writes one entry. Of the options, it takes only Counters. ctx may come from WithLifetime.
+// Put writes one entry. Of the options, it takes only Counters.
 func (m *Map) Put(ctx context.Context, key, value string, o Options) (Report, error) {
-	l, err := m.listFor(o)
+	l, err := m.listOfOne(key, value, o)
 	if err != nil {
 		return Report{}, err
 	}
+	return m.write(ctx, l, Options{})
+}
+
+// listOfOne parses the entry of a Put.
+func (m *Map) listOfOne(key, value string, o Options) (*list, error) {
+	l, err := m.listFor(o)
+	if err != nil {
+		return nil, err
+	}
 	value = cmp.Or(value, m.Format.DefaultValue)
 	if value == "" {
-		return Report{}, m.badInput(m.Format.missingValue("the value is empty: give the one that your program expects"))
+		return nil, m.badInput(m.Format.missingValue("the value is empty: give the one that your program expects"))
 	}
 	parsed, err := l.value(value)
 	if err != nil {
-		return Report{}, m.badInput(err)
+		return nil, m.badInput(err)
 	}
-	return m.writeOne(ctx, l, key, parsed)
+	if err := l.addText(key, parsed, 0); err != nil {
+		return nil, m.badInput(err)
+	}
+	return l, nil
 }
 
 // listFor returns an empty list for a write with these options.
@@ -106,15 +118,10 @@ func (m *Map) listFor(o Options) (*list, error) {
 // Delete deletes one key. An unknown key gets a tombstone, too, because its entry may still be on
 // its way.
 func (m *Map) Delete(ctx context.Context, key string) (Report, error) {
-	return m.writeOne(ctx, newList(&m.Format), key, nil)
-}
-
-func (m *Map) writeOne(ctx context.Context, l *list, key string, value []byte) (Report, error) {
-	if err := l.addText(key, value, 0); err != nil {
+	l := newList(&m.Format)
+	if err := l.addText(key, nil, 0); err != nil {
 		return Report{}, m.badInput(err)
 	}
-	given, _ := ctx.Value(lifetimeKey{}).(Lifetime)
-	l.noteLifetime(given)
 	return m.write(ctx, l, Options{})
 }
 

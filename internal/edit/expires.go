@@ -21,12 +21,16 @@ const expiresSlack = time.Second
 // A Lifetime has the members "time" and "expires" of an entry in JSON. Each may be zero.
 type Lifetime struct{ Written, Expires time.Time }
 
-type lifetimeKey struct{}
-
-// WithLifetime returns a context with which Put warns of a changed "expires". The released signature
-// of node.Node.Put has no place for it.
-func WithLifetime(ctx context.Context, given Lifetime) context.Context {
-	return context.WithValue(ctx, lifetimeKey{}, given)
+// CheckExpires returns the warning for a Put of an entry with that lifetime, or "". It writes nothing.
+func (m *Map) CheckExpires(ctx context.Context, key, value string, given Lifetime) (string, error) {
+	l, err := m.listOfOne(key, value, Options{})
+	if err != nil {
+		return "", err
+	}
+	l.doubts = nil // Put reports these.
+	l.noteLifetime(given)
+	err = m.checkExpires(ctx, l)
+	return l.doubts.String(), err
 }
 
 // noteLifetime takes the lifetime of the entry that was added last. If the entry itself does not

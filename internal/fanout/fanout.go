@@ -1,8 +1,8 @@
 // Package fanout does some work for each member of a cluster, for a few members at a time, and
 // reports its progress.
 //
-// Progress travels with the context, as in net/http/httptrace, because it passes through released
-// interfaces that cannot gain a parameter.
+// Progress travels with the context, as in net/http/httptrace, because only the two ends care about
+// it: a query of all members, and the HTTP request or the command that waits for it.
 package fanout
 
 import (

@@ -14,8 +14,7 @@ type rolledOutNode struct{ fake.Node }
 
 func (rolledOutNode) ReadyForRollout(context.Context) (bool, []string) { return true, nil }
 
-// TestReadyForRollout: only the query changes the answer of /readyz, and only if the Node has the
-// method.
+// TestReadyForRollout: only the query changes the answer of /readyz.
 func TestReadyForRollout(t *testing.T) {
 	full := fake.Node{State: node.Status{NotReady: []string{"map flows: map is full"}}}
 	left := make(chan struct{})
@@ -28,7 +27,6 @@ func TestReadyForRollout(t *testing.T) {
 	}{
 		{"with the query", "/readyz?rollout", rolledOutNode{full}, nil, http.StatusOK},
 		{"without the query", "/readyz", rolledOutNode{full}, nil, http.StatusServiceUnavailable},
-		{"without the method", "/readyz?rollout", struct{ Node }{full}, nil, http.StatusServiceUnavailable},
 		{"leaving", "/readyz?rollout", rolledOutNode{full}, left, http.StatusServiceUnavailable},
 	} {
 		w := httptest.NewRecorder()
