@@ -11,14 +11,13 @@ import (
 	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
 
-	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
 // filledLRU is an LRU map of the kernel, into which a test inserts ever new keys.
 type filledLRU struct {
-	hostmap.Evictor
+	mapwatch.Map
 	raw        *ebpf.Map
 	evictsFrom int
 	inserted   int
@@ -37,7 +36,7 @@ func newFilledLRU(t testing.TB, entries int, flags uint32) *filledLRU {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { raw.Close() })
-	return &filledLRU{Evictor: m.(hostmap.Evictor), raw: raw, evictsFrom: m.Shape().EvictsFrom}
+	return &filledLRU{Map: m, raw: raw, evictsFrom: m.Shape().EvictsFrom}
 }
 
 // insertUpTo inserts keys until there have been that many in all.
@@ -88,7 +87,7 @@ func BenchmarkMayEvict(b *testing.B) {
 			m := newFilledLRU(b, entries, 0)
 			m.insertUpTo(b, entries*percent/100)
 			began := time.Now()
-			err := m.Evictor.(mapwatch.Map).Scan(b.Context(), func(_, _ []byte, _ int) error { return nil })
+			err := m.Scan(b.Context(), func(_, _ []byte, _ int) error { return nil })
 			if err != nil {
 				b.Fatal(err)
 			}

@@ -176,9 +176,7 @@ func testArmed(t *testing.T, mapType ebpf.MapType) {
 		t.Fatal(err)
 	}
 	armed := func(key []byte) bool {
-		is, err := timers.(interface {
-			Armed() (func([]byte) bool, error)
-		}).Armed()
+		is, err := timers.Armed()
 		if err != nil || is == nil {
 			t.Fatalf("cannot read timers: %v", err)
 		}

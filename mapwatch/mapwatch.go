@@ -44,6 +44,10 @@ type Kernel interface {
 	// outer map, not those in it. Since Linux 5.9, with CAP_BPF and CAP_PERFMON. Errors: ErrPermission.
 	Programs() ([]Program, error)
 
+	// Callees returns the IDs of the programs in a prog_array. It needs CAP_SYS_ADMIN. Errors:
+	// ErrNotFound, ErrPermission, ErrType.
+	Callees(array uint32) ([]uint32, error)
+
 	// FreeList opens a queue or a stack. Errors: ErrNotFound, ErrNotMap, ErrType,
 	// ErrPermission, ErrTarget.
 	FreeList(target string) (FreeList, error)
@@ -62,6 +66,10 @@ type Kernel interface {
 	// ErrUnsupported if this host does not allow it. In every mode,
 	// Options.Pins can cause ErrInUse, ErrPermission and other errors.
 	Watch(maps []Map, options Options) (Watch, error)
+
+	// CPUs returns how many CPUs the host has, and on how many of them Map.Apply can insert. Both
+	// can change at any time.
+	CPUs() CPUs
 
 	// Now returns CLOCK_BOOTTIME in nanoseconds, the clock of Change.Captured
 	// and Batch.Upto. It never steps back.
@@ -177,6 +185,16 @@ type Map interface {
 	// another order. Scan can then miss elements, or pass them twice.
 	Scan(ctx context.Context, fn func(keys, values []byte, n int) error) error
 
+	// MayEvict reports whether an LRU map may have Shape.EvictsFrom elements at present, or has just
+	// had them. It returns true if the map cannot be read.
+	MayEvict() bool
+
+	// PinnedAt returns a Kernel.Now since when the target has been this pin, or 0 if that is unknown.
+	PinnedAt() int64
+
+	// ProgramsOnlyRead reports whether the kernel forbids BPF programs to write the map.
+	ProgramsOnlyRead() bool
+
 	// Current returns nil while the target still leads to this map. The error
 	// wraps ErrGone if it leads to another map or to none: a loader that
 	// restarts often pins a new map under the old path.
@@ -243,6 +261,9 @@ type Counter struct {
 // These notes last as long as this run of the kernel, so nothing is counted twice or lost when the
 // process is killed. A Tally is safe for concurrent use.
 //
+// The counters can change while the map exists. A Tally with other counters takes the notes over when
+// it is first used, and keeps their Author. Close the earlier one before.
+//
 // In a per-CPU map, a counter is the sum of those of all CPUs.
 //
 // In an LRU map, Exchange marks an element as used. The note of an evicted element stays until
@@ -266,15 +287,10 @@ type Tally interface {
 	// Forget drops the note about a key. Call it when the element was deleted, or just before
 	// Apply deletes it: a new element of this key begins anew.
 	Forget(key []byte) error
-	Close() error
-}
-
-// Redeclarer is a Tally whose counters can change while the map exists. A Tally with other counters
-// takes the notes over when it is first used, and keeps their Author. Close the earlier one before.
-type Redeclarer interface {
 	// Redeclare voids what the notes say about some counters, each of which has a bit. Call it if
 	// these were no counters for a time. See TallyMismatch.Unnoted. Exchange reports any failure.
 	Redeclare(counters uint16)
+	Close() error
 }
 
 // TallyOp is about one element. It has a number for each counter. Counters of 4 bytes count
@@ -362,6 +378,9 @@ type Timers interface {
 	// Running returns the indexes of the keys whose timers run, also with an error. It restarts these, and stops the others.
 	// Like the methods above, it marks each of these elements of an LRU map as used.
 	Running(keys [][]byte) ([]int, error)
+	// Armed reads the whole map, and returns a function that is false for the keys whose timers were
+	// stopped. It marks no element as used. The function is nil if this kernel cannot tell.
+	Armed() (func(key []byte) bool, error)
 	// Forget drops what the kernel notes about an element in use. Call it when the element was
 	// deleted: the notes have room for as many elements as the map.
 	Forget(key []byte)

@@ -26,7 +26,7 @@ func TestPinnedAt(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer m.Close()
-		return m.(interface{ PinnedAt() int64 }).PinnedAt(), m.Shape().ID
+		return m.PinnedAt(), m.Shape().ID
 	}
 	for _, step := range []struct {
 		target string

@@ -133,7 +133,7 @@ func placesOf(path string) []string {
 	return strings.Split(places, "_")[1:]
 }
 
-// Redeclare implements Redeclarer.
+// Redeclare implements Tally.
 func (c *hostTally) Redeclare(counters uint16) {
 	c.m.mu.RLock()
 	defer c.m.mu.RUnlock()

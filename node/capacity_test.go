@@ -7,7 +7,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/test/nodetest"
@@ -21,7 +20,6 @@ type interruptedKernel struct {
 
 type interruptedMap struct {
 	mapwatch.Map
-	hostmap.Evictor
 	kernel *interruptedKernel
 }
 
@@ -30,7 +28,7 @@ func (k *interruptedKernel) Open(target string) (mapwatch.Map, error) {
 	if err != nil {
 		return nil, err
 	}
-	return interruptedMap{m, m.(hostmap.Evictor), k}, nil
+	return interruptedMap{m, k}, nil
 }
 
 func (k *interruptedKernel) Watch(maps []mapwatch.Map, o mapwatch.Options) (mapwatch.Watch, error) {

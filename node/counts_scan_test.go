@@ -12,7 +12,6 @@ import (
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/internal/finding"
-	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node"
@@ -28,7 +27,6 @@ type timedKernel struct {
 
 type timedMap struct {
 	mapwatch.Map
-	hostmap.Evictor
 	kernel *timedKernel
 }
 
@@ -42,7 +40,7 @@ func (k *timedKernel) Open(target string) (mapwatch.Map, error) {
 	if err != nil {
 		return nil, err
 	}
-	return timedMap{m, m.(hostmap.Evictor), k}, nil
+	return timedMap{m, k}, nil
 }
 
 func (k *timedKernel) Watch(maps []mapwatch.Map, o mapwatch.Options) (mapwatch.Watch, error) {

@@ -53,7 +53,7 @@ func (n *Node) ParseKey(ctx context.Context, mapName, text string) ([]byte, erro
 	var key []byte
 	keys, err := declared.Parse(text, shape, by)
 	if err == nil {
-		key, err = keytext.Resolve(keys, has, each)
+		key, err = keys.Resolve(has, each)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("key %q of map %s: %w", keytext.Shorten(text), mapName, err)

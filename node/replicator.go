@@ -300,7 +300,7 @@ func (rp *replicator) lookUpIn(maps ...*feature.Map) {
 			}
 		}
 		// A map that has evicted a key is still full after the lookup that has missed the key.
-		if suspectsDelete && hostmap.MayEvict(b.Kernel) {
+		if suspectsDelete && b.Kernel.MayEvict() {
 			b.State.Capacity.MayHaveEvicted()
 		}
 	}

@@ -31,7 +31,7 @@ func newCandidate(o *observation) *candidate {
 func classify(o *observation) *candidate {
 	c := newCandidate(o)
 	wrongInner := strings.HasSuffix(c.Target, "/*") && !option.CanBeInner(c.shape.Type)
-	c.unshareable = c.Frozen || wrongInner || errors.Is(c.err, mapwatch.ErrType)
+	c.Unshareable = c.Frozen || wrongInner || errors.Is(c.err, mapwatch.ErrType)
 	switch {
 	case c.chosen && !wrongInner:
 		c.classifyBySamples()
@@ -198,7 +198,7 @@ func (c *candidate) setField(f sample.Advised) {
 }
 
 func (c *candidate) proposePerCPU() {
-	c.PerCPU = PerCPUFor(c.samples, c.Advice)
+	c.PerCPU = perCPUFor(c.samples, c.Advice)
 	switch c.PerCPU {
 	case option.PerCPUSame:
 		c.explain("percpu", "apart from local fields, all CPUs had the same value, so the agent writes it to all CPUs")
@@ -210,9 +210,9 @@ func (c *candidate) proposePerCPU() {
 	}
 }
 
-// PerCPUFor returns the value of the option percpu for a sampled map with the advised fields, or ""
+// perCPUFor returns the value of the option percpu for a sampled map with the advised fields, or ""
 // if the map is not per-CPU.
-func PerCPUFor(w *sample.Watched, a sample.Advice) option.PerCPU {
+func perCPUFor(w *sample.Watched, a sample.Advice) option.PerCPU {
 	switch {
 	case w.CPUs == 0:
 		return ""

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/keytext"
-	"github.com/mapgossip/mapgossip/internal/schema"
 )
 
 // dumpedEntry is the part of an inspect.Entry that a load reads.
@@ -96,7 +95,7 @@ func (l *list) addDumped(e *dumpedEntry, fingerprint string, line int) error {
 			return err
 		}
 		s := l.format.Fields.Schema()
-		if keyPart.Now != nil && !schema.Agree(&s.Key, keyPart.Now, key) || valuePart.Now != nil && !schema.Agree(&s.Value, valuePart.Now, value) {
+		if keyPart.Now != nil && !s.Key.Agree(keyPart.Now, key) || valuePart.Now != nil && !s.Value.Agree(valuePart.Now, value) {
 			l.doubts.add(doubtShared, line, quoted("the entry with the key", e.Key))
 		}
 		return l.add(key, value, line)

@@ -32,7 +32,7 @@ type Options struct {
 	Delete                 bool
 }
 
-// Report is the result of a write. It is defined in a public package, so that go doc shows its fields.
+// Report is the result of a write.
 type Report = status.WriteReport
 
 func count(r *Report, effect reconcile.Effect) {

@@ -34,7 +34,7 @@ func (l *list) timedValue(text string) ([]byte, error) {
 	for _, word := range value.Times {
 		moment, _ := keytext.ParseTime(word.Text, now) // TimedValue has checked the word.
 		place := schema.Place{At: word.At, Bytes: word.Bytes}
-		exact, err := schema.StoreTime(&f.Fields.Schema().Value, value.Bytes, place, moment, f.Fields.Host())
+		exact, err := f.Fields.Schema().Value.StoreTime(value.Bytes, place, moment, f.Fields.Host())
 		if err != nil {
 			return nil, fmt.Errorf("%s is for %s, and %w", word.Text, memberName(word.At, word.Bytes, &f.Value), err)
 		}
@@ -55,7 +55,7 @@ func (l *list) noteWallClock(key, value []byte, line int) {
 		return
 	}
 	now := fields.Now()
-	for r := range schema.Readings(&fields.Schema().Value, value, fields.Host()) {
+	for r := range fields.Schema().Value.Readings(value, fields.Host()) {
 		if looksLikeWallClock(r, now) && !l.wasInWords(value, r.Place) && !l.holdsAlready(key, value, r.Place) {
 			l.doubts.add(doubtWallClock, line, func() string {
 				return fmt.Sprintf("the number %d for %s", r.Ticks, memberName(r.At, r.Bytes, &l.format.Value))

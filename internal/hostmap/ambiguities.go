@@ -20,7 +20,7 @@ func Ambiguities(c option.Parsed, m Map, byScan bool) (warnings []string) {
 	}
 	value := &t.schema.Value
 	// Initial bytes cannot be summed over CPUs or copies, because other hosts would start with the sum.
-	initialShowsUse := t.keptShowsUse && schema.HasInitial(value)
+	initialShowsUse := t.keptShowsUse && value.HasInitial()
 	if initialShowsUse && t.Map.Shape().CPUs > 1 {
 		warnings = append(warnings, "a change of a 'local initial' field counts as a use only on the first CPU: "+
 			"declare the last packet's time, or a plain 'local' field that each packet changes")
@@ -38,11 +38,11 @@ func Ambiguities(c option.Parsed, m Map, byScan bool) (warnings []string) {
 		warnings = append(warnings, "without hooks, a value of all zeros on some CPUs can look like an element that was deleted and inserted again, "+
 			"and is then overwritten: let the program delete the element, or write another value than zero")
 	}
-	if schema.HasLocalBits(value) {
+	if value.HasLocalBits() {
 		warnings = append(warnings, "a CPU that returns to its previous value in place looks like a late store of the local bits, "+
 			"and is overwritten: give the local bits a struct member of their own")
 	}
-	if t.keepsLater && schema.HasDeadline(value) {
+	if t.keepsLater && value.HasDeadline() {
 		warnings = append(warnings, "with refresh or idle-timeout, the latest deadline of all CPUs counts, so an earlier one is not replicated: "+
 			"let the program change another member with it")
 	}

@@ -20,11 +20,10 @@ type Capacity struct {
 // per-CPU lists.
 func CapacityOf(s mapwatch.Shape, kernel mapwatch.Kernel) Capacity {
 	c := Capacity{Elements: s.MaxEntries, Writable: s.MaxEntries}
-	host, counts := kernel.(interface{ CPUs() mapwatch.CPUs })
-	if s.ListEntries == 0 || !counts {
+	if s.ListEntries == 0 {
 		return c
 	}
-	cpus := host.CPUs()
+	cpus := kernel.CPUs()
 	if cpus.Reachable >= cpus.Possible {
 		return c
 	}

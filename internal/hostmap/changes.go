@@ -6,7 +6,6 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/diff"
 	"github.com/mapgossip/mapgossip/internal/scan"
-	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
@@ -60,7 +59,7 @@ func (m *Translated) partsOf(watched mapwatch.Shape) diff.Parts {
 	// Where the condition of a local field fails, its bytes are replicated. The state never has
 	// them, so a comparison of the state alone would miss their changes.
 	parts.StateOnly = !m.HasTimes() && !fields.LocalDepends()
-	local := schema.LocalBits(fields)
+	local := fields.LocalBits()
 	switch {
 	case len(local) == 0:
 	case watched.CPUs == 0:

@@ -398,6 +398,20 @@ func (m *Copies) Instruct(r *reconcile.Map) {
 func (m *Copies) Fields() *Translated     { return m.shared[0].Fields() }
 func (m *Copies) Watched() []mapwatch.Map { return m.from.maps }
 
+// MayEvict reports whether one of the kernel maps that programs write is full enough to evict.
+func (m *Copies) MayEvict() bool { return slices.ContainsFunc(m.Watched(), mapwatch.Map.MayEvict) }
+
+// PinnedAt returns 0 if programs write several kernel maps.
+func (m *Copies) PinnedAt() int64 {
+	if len(m.Watched()) != 1 {
+		return 0
+	}
+	return m.Watched()[0].PinnedAt()
+}
+
+// ProgramsOnlyRead asks the first kernel map, because inner maps have the same flags.
+func (m *Copies) ProgramsOnlyRead() bool { return m.Watched()[0].ProgramsOnlyRead() }
+
 func (m *Copies) IDs() (ids []uint32) {
 	for _, one := range slices.Concat(m.from.maps, m.into.maps) {
 		ids = append(ids, one.Shape().ID)

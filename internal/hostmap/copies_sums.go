@@ -5,7 +5,6 @@ import (
 	"context"
 	"iter"
 
-	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
@@ -22,9 +21,9 @@ func (m *Copies) setSum(value []byte, copies []reconcile.Content) {
 	fields := &m.Fields().schema.Value
 	sum := bytes.Clone(copies[0].Value)
 	for _, other := range copies[1:] {
-		schema.AddKept(fields, sum, other.Value)
+		fields.AddKept(sum, other.Value)
 	}
-	schema.CopyKept(fields, value, sum)
+	fields.CopyKept(value, sum)
 }
 
 // readSums returns a value for each key whose local fields are the sums over all its copies.
@@ -35,7 +34,7 @@ func (m *Copies) readSums(ctx context.Context) (map[string][]byte, error) {
 		err := one.Scan(ctx, func(keys, values []byte, n int) error {
 			for key, value := range m.elements(keys, values, n) {
 				if sum, known := sums[string(key)]; known {
-					schema.AddKept(fields, sum, value)
+					fields.AddKept(sum, value)
 				} else {
 					sums[string(key)] = bytes.Clone(value)
 				}
@@ -53,7 +52,7 @@ func (m *Copies) readSums(ctx context.Context) (map[string][]byte, error) {
 func (m *Copies) setSums(sums map[string][]byte, keys, values []byte, n int) {
 	for key, value := range m.elements(keys, values, n) {
 		if sum, known := sums[string(key)]; known {
-			schema.CopyKept(&m.Fields().schema.Value, value, sum)
+			m.Fields().schema.Value.CopyKept(value, sum)
 		}
 	}
 }

@@ -41,7 +41,7 @@ func (o *Opener) openTally(t *Translated, value layout.Layout) (mapwatch.Tally, 
 	if since := t.schema.Value.Since(); since.Bytes > 0 {
 		return openWindows(t, mapwatch.Counter(since), places, value, o.Member, o.Kernel.Now)
 	}
-	if t.Map.Shape().Evicts() && bits.OnesCount16(schema.Rising(&t.schema.Value)) < len(places) {
+	if t.Map.Shape().Evicts() && bits.OnesCount16(t.schema.Value.Rising()) < len(places) {
 		return nil, plainCountError{}
 	}
 	return t.Map.Tally(places, value)
@@ -71,7 +71,7 @@ func (m *Translated) Numbers() int {
 
 // Counting describes the map's counters. The caller adds this host's part in them.
 func (m *Translated) Counting() reconcile.Counting {
-	how := reconcile.Counting{Rising: schema.Rising(&m.schema.Value), Windows: m.Windows() != nil}
+	how := reconcile.Counting{Rising: m.schema.Value.Rising(), Windows: m.Windows() != nil}
 	how.Evicts = m.Map.Shape().Evicts() && !how.Windows
 	how.Narrow = narrowOf(m.counters)
 	return how
@@ -101,10 +101,10 @@ func (m *Translated) ProvenanceAfter(described string, counted []string) []recon
 	return provenance
 }
 
-// Redeclare calls mapwatch.Redeclarer.Redeclare. Counters with windows have no notes to void.
+// Redeclare calls mapwatch.Tally.Redeclare. It does nothing in a map without counters.
 func (m *Translated) Redeclare(counters uint16) {
-	if tally, can := m.tally.(mapwatch.Redeclarer); can {
-		tally.Redeclare(counters)
+	if m.tally != nil {
+		m.tally.Redeclare(counters)
 	}
 }
 

@@ -150,27 +150,6 @@ func (plain) Fields() *Translated       { return nil }
 func (m plain) Watched() []mapwatch.Map { return []mapwatch.Map{ports.Unwrap(m.Map)} }
 func (m plain) IDs() []uint32           { return []uint32{m.Shape().ID} }
 
-// PinnedAt returns the time on the boot clock since which m is known to be pinned at its configured
-// path. It returns 0 if that is unknown, or if programs write several kernel maps. m may be nil.
-func PinnedAt(m Map) int64 {
-	if m != nil && len(m.Watched()) == 1 {
-		if pinned, knows := m.Watched()[0].(interface{ PinnedAt() int64 }); knows {
-			return pinned.PinnedAt()
-		}
-	}
-	return 0
-}
-
-// ProgramsOnlyRead reports whether the kernel forbids BPF programs to write m. m may be nil.
-func ProgramsOnlyRead(m Map) bool {
-	if m == nil {
-		return false
-	}
-	// Inner maps have the same flags, so the first one stands for all.
-	first, knows := m.Watched()[0].(interface{ ProgramsOnlyRead() bool })
-	return knows && first.ProgramsOnlyRead()
-}
-
 // Allocators returns the wrapper that keeps a program from allocating the ports of the elements
 // written to m (option "free"), or nil if m has none. m may be nil.
 func Allocators(m Map) (a *ports.Allocators) {

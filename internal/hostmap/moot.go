@@ -35,7 +35,7 @@ func newProfiled(c option.Parsed) profiled {
 	// themselves.
 	if only, err := schema.ParseOnly(c.Served); err == nil {
 		address, _ := schema.Compile(nil, schema.Type{Bytes: p.addressBytes}, schema.Type{})
-		p.served, _ = schema.Select(address, only)
+		p.served, _ = address.Select(only)
 	}
 	return p
 }
@@ -46,7 +46,7 @@ func newProfiled(c option.Parsed) profiled {
 // entry's value in shared form.
 func (m *Translated) noteMootKey(keyErr error, value []byte) {
 	if row, p := missingRow(keyErr), &m.profiled; row != nil {
-		row.Removed = schema.IsAllMarked(m.schema, value)
+		row.Removed = m.schema.IsAllMarked(value)
 		row.Unserved = p.served != nil && len(row.Content) >= p.addressBytes && !p.served.InKey(row.Content)
 	}
 }
@@ -56,7 +56,7 @@ func (m *Translated) noteMootKey(keyErr error, value []byte) {
 // table, the declaration is trusted: the row was removed before the agent on that host could read
 // it, and the error says so.
 func (m *Translated) rowless(value []byte) error {
-	err := schema.Rowless(m.schema, value)
+	err := m.schema.Rowless(value)
 	if err == nil {
 		return nil
 	}

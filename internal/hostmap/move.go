@@ -53,7 +53,7 @@ func (m *Translated) move(was *schema.Host, state *reconcile.Map, since int64, s
 			copy(padded, c.Value(i))
 			values.read(m, padded)
 			for _, value := range values.values {
-				moved, reused, row := schema.Moved(m.schema, key, value, was, is)
+				moved, reused, row := m.schema.Moved(key, value, was, is)
 				if !moved || m.isPrivate(key, value, was) {
 					continue
 				}
@@ -81,8 +81,8 @@ func (m *Translated) move(was *schema.Host, state *reconcile.Map, since int64, s
 // entry in the store.
 func (m *Translated) renumbering(key, value []byte, was *schema.Host, store *crdt.Store) (r reconcile.Renumbering) {
 	r.Key, _ = m.schema.Key.Shared(nil, key, was)
-	r.Value, _ = schema.SharedValue(m.schema, nil, key, value, was)
-	r.Now, _ = schema.SharedValue(m.schema, nil, key, value, m.Host())
+	r.Value, _ = m.schema.SharedValue(nil, key, value, was)
+	r.Now, _ = m.schema.SharedValue(nil, key, value, m.Host())
 	e, known := store.Get(r.Key)
 	if !known || e.Deleted {
 		return r

@@ -57,7 +57,7 @@ func (m *Translated) leavesOut(key, value, sharedKey []byte) bool {
 	return !matches && !m.isHeld(key, m.Host()) || m.IsTaken(sharedKey)
 }
 
-// AppendCarried is AppendShared for an element of a dump that has another layout; see schema.Carry.
+// AppendCarried is AppendShared for an element of a dump that has another layout; see schema.Part.Carry.
 // sameFields means that the dump has the map's Fingerprint, so that the option "only" has let the
 // element pass already. m may be nil.
 func (m *Translated) AppendCarried(dst []byte, key, value schema.Dumped, sameFields bool) ([]byte, error) {
@@ -68,12 +68,12 @@ func (m *Translated) AppendCarried(dst []byte, key, value schema.Dumped, sameFie
 		return append(append(dst, key.Now...), value.Now...), nil
 	}
 	at := len(dst)
-	dst, carried := schema.Carry(&m.schema.Key, dst, nil, key)
+	dst, carried := m.schema.Key.Carry(dst, nil, key)
 	if carried && !sameFields && m.leavesOut(key.Now, value.Now, dst[at:]) {
 		return nil, errLeftOut
 	}
 	if carried {
-		dst, carried = schema.Carry(&m.schema.Value, dst, key.Now, value)
+		dst, carried = m.schema.Value.Carry(dst, key.Now, value)
 	}
 	if !carried {
 		return nil, errNotCarried

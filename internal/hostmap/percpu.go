@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/mapgossip/mapgossip/internal/option"
-	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
@@ -45,7 +44,7 @@ func (v *variants) read(m *Translated, element []byte) {
 		if i < 0 {
 			i, v.values = len(v.values), append(v.values, value)
 		} else {
-			schema.TakeLaterTimes(&m.schema.Value, v.values[i], value)
+			m.schema.Value.TakeLaterTimes(v.values[i], value)
 		}
 		v.of = append(v.of, i)
 	}
@@ -56,7 +55,7 @@ func (v *variants) read(m *Translated, element []byte) {
 func (v *variants) newestFirst(m *Translated) {
 	for i := 1; i < len(v.values); i++ {
 		first, other := v.values[0], v.values[i]
-		if m.isZero(first) || schema.HasLaterTime(&m.schema.Value, other, first) {
+		if m.isZero(first) || m.schema.Value.HasLaterTime(other, first) {
 			v.values[0], v.values[i] = other, first
 		}
 	}
@@ -74,12 +73,12 @@ func (m *Translated) areOneVariant(a, b []byte) bool {
 	case m.keepsLater:
 		return m.isZero(a) == m.isZero(b)
 	}
-	return !schema.HasLaterTime(value, a, b) && !schema.HasLaterTime(value, b, a)
+	return !value.HasLaterTime(a, b) && !value.HasLaterTime(b, a)
 }
 
 // isZero reports whether one CPU's value, in host form, has only zeros outside its local fields.
 func (m *Translated) isZero(value []byte) bool {
-	return m.schema.Value.Alike(value, m.zeros) && !schema.HasLaterTime(&m.schema.Value, value, m.zeros)
+	return m.schema.Value.Alike(value, m.zeros) && !m.schema.Value.HasLaterTime(value, m.zeros)
 }
 
 // levelling returns what reconcile.Map.Levels says about the write of a key in shared form.

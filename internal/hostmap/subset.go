@@ -47,7 +47,7 @@ func newSubset(c option.Parsed, s *schema.Schema, shape mapwatch.Shape) (*Subset
 	case len(s.Value.Counters()) > 0 || s.Value.References().Bytes > 0:
 		return nil, errors.New("only does not work with fields of the kinds count and local references: leave one out")
 	}
-	selection, err := schema.Select(s, c.Selected)
+	selection, err := s.Select(c.Selected)
 	return &Subset{Selection: selection, keptWith: c.KeptWith, seed: maphash.MakeSeed(), holds: make(map[hold]int)}, err
 }
 

@@ -90,7 +90,7 @@ func (s *Survey) Step(b Bound, now int64) {
 		}
 		s.count(b, e)
 		if t.tables != nil && b.State.Numbers.MayAnnotate(s.next) {
-			if marked, row := schema.MarkRemoved(t.schema, e.Key, e.Value, t.Host()); marked != nil && !t.tables.lostWithin(row, reloadTime) {
+			if marked, row := t.schema.MarkRemoved(e.Key, e.Value, t.Host()); marked != nil && !t.tables.lostWithin(row, reloadTime) {
 				b.State.Numbers.Annotate(s.next, marked, now)
 			}
 		}
@@ -137,9 +137,9 @@ func missingRow(err error) (row *schema.MissingRow) {
 // that entries carry in place of this host's numbers.
 type names struct{ m *Translated }
 
-func (n names) Keep(value, before []byte) { schema.KeepNames(n.m.schema, value, before, n.m.Host()) }
+func (n names) Keep(value, before []byte) { n.m.schema.KeepNames(value, before, n.m.Host()) }
 
-func (n names) WithoutRows(value []byte) [][]byte { return schema.WithoutRows(n.m.schema, value) }
+func (n names) WithoutRows(value []byte) [][]byte { return n.m.schema.WithoutRows(value) }
 
 func (n names) LacksRow(err error, usedAt int64) (lacks, inUse, moot bool) {
 	row := missingRow(err)

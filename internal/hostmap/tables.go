@@ -69,7 +69,7 @@ func (o *Opener) tableTypes(c option.Parsed, id uint32) schema.TableTypes {
 }
 
 func (o *Opener) readTables(s *schema.Schema) (*tables, error) {
-	sources := schema.Sources(s)
+	sources := s.Sources()
 	if len(sources) == 0 {
 		return nil, nil
 	}
@@ -88,7 +88,7 @@ func (t *tables) join(facts *schema.Host) *schema.Host {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	j := &joined{facts, schema.WithTables(facts, t.inForce)}
+	j := &joined{facts, facts.WithTables(t.inForce)}
 	t.joined.Store(j)
 	return j.with
 }
@@ -194,7 +194,7 @@ func parseRows(rows []byte) (parsed []schema.Row) {
 // value i of n.
 func (m *Translated) Prefetch(i, n int, value func(i int) []byte) {
 	if m.tables != nil && i%schema.PrefetchValues == 0 {
-		schema.Prefetch(m.schema, m.Host(), n-i, func(j int) []byte { return value(i + j) })
+		m.schema.Prefetch(m.Host(), n-i, func(j int) []byte { return value(i + j) })
 	}
 }
 

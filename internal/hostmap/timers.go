@@ -30,12 +30,9 @@ type Timers struct {
 // host form, may be running. A scan calls Running only for those keys, because Running marks the
 // elements of an LRU map as used.
 func (t *Timers) Armed() (func(key []byte) bool, error) {
-	if reader, can := t.Timers.(interface {
-		Armed() (func(key []byte) bool, error)
-	}); can {
-		if armed, err := reader.Armed(); armed != nil || err != nil {
-			return armed, err
-		}
+	armed, err := t.Timers.Armed()
+	if armed != nil || err != nil {
+		return armed, err
 	}
 	return func([]byte) bool { return true }, nil
 }

@@ -176,14 +176,14 @@ func (m *Translated) Instruct(r *reconcile.Map) {
 	}
 	value := &m.schema.Value
 	r.Values.IsBlank = value.IsBlank
-	r.Values.IsPristine = func(element, entry []byte) bool { return schema.IsPristine(value, element, entry) }
-	r.Values.AppendKept = func(dst, v []byte) []byte { return schema.AppendKept(value, dst, v) }
-	r.Values.HasLocalBits = schema.HasLocalBits(value)
+	r.Values.IsPristine = func(element, entry []byte) bool { return value.IsPristine(element, entry) }
+	r.Values.AppendKept = func(dst, v []byte) []byte { return value.AppendKept(dst, v) }
+	r.Values.HasLocalBits = value.HasLocalBits()
 	if m.anyCPU {
 		m.levels = r.Levels
 	}
-	if r.Conns.Deadlines.Of = nil; schema.HasDeadline(value) {
-		r.Conns.Deadlines.Of = func(v []byte) int64 { return schema.Deadline(value, v) }
+	if r.Conns.Deadlines.Of = nil; value.HasDeadline() {
+		r.Conns.Deadlines.Of = func(v []byte) int64 { return value.Deadline(v) }
 	}
 	if !value.Has() {
 		r.Values.SetNormal(nil, nil, nil)
@@ -204,7 +204,7 @@ func (m *Translated) Instruct(r *reconcile.Map) {
 func (m *Translated) steady(dst, value []byte) []byte {
 	dst = m.schema.Value.Steady(dst, value, m.Host())
 	// A CPU that has only zeros differs from one that has only a time.
-	if m.anyCPU && schema.HasAnyTime(&m.schema.Value, value) {
+	if m.anyCPU && m.schema.Value.HasAnyTime(value) {
 		dst = append(dst, 1)
 	}
 	return dst
@@ -237,9 +237,9 @@ func (m *Translated) AppendSharedKey(dst, key []byte) (shared []byte, known bool
 // appendSharedValue appends the shared form of an element's value. If the value contains an unknown interface index or row
 // number, the interfaces and tables are reloaded. known is false if the number is still unknown.
 func (m *Translated) appendSharedValue(dst, key, value []byte) (shared []byte, known bool) {
-	if shared, known = schema.SharedValue(m.schema, dst, key, value, m.Host()); !known {
+	if shared, known = m.schema.SharedValue(dst, key, value, m.Host()); !known {
 		m.readUnknown()
-		shared, known = schema.SharedValue(m.schema, dst, key, value, m.Host())
+		shared, known = m.schema.SharedValue(dst, key, value, m.Host())
 	}
 	return shared, known
 }
@@ -305,7 +305,7 @@ func (m *Translated) absent(value []byte) bool {
 	return !slices.ContainsFunc(normal, func(b byte) bool { return b != 0 })
 }
 
-// isVacant reports whether an array element, in host form, is vacant on every CPU (see schema.IsVacant). Writing such an element
+// isVacant reports whether an array element, in host form, is vacant on every CPU (see schema.Part.IsVacant). Writing such an element
 // is what an insert is in other maps.
 func (m *Translated) isVacant(element []byte) bool {
 	if element == nil { // A lookup finds no element of zeros.
@@ -313,7 +313,7 @@ func (m *Translated) isVacant(element []byte) bool {
 	}
 	shape := m.Map.Shape()
 	for cpu := range max(shape.CPUs, 1) {
-		if !schema.IsVacant(&m.schema.Value, shape.Slot(element, cpu)) {
+		if !m.schema.Value.IsVacant(shape.Slot(element, cpu)) {
 			return false
 		}
 	}
@@ -371,7 +371,7 @@ func (m *Translated) addOtherCPUs(shared, element []byte) {
 	}
 	shape := m.Map.Shape()
 	for cpu := 1; cpu < shape.CPUs; cpu++ {
-		schema.AddKept(&m.schema.Value, shared, shape.Slot(element, cpu))
+		m.schema.Value.AddKept(shared, shape.Slot(element, cpu))
 	}
 }
 
@@ -437,7 +437,7 @@ func (m *Translated) Apply(ops []mapwatch.Op) {
 	if m.overwrites != nil {
 		now = m.now()
 	}
-	mayFill := shape.IsArray() && schema.HasInitial(&m.schema.Value)
+	mayFill := shape.IsArray() && m.schema.Value.HasInitial()
 	updatesRead := depends || m.keepsLater || mayFill
 	reads := func(op mapwatch.Op) bool {
 		return m.subset != nil || (!op.Delete && updatesRead) || m.levelling(op.Key) != nil
@@ -466,7 +466,7 @@ func (m *Translated) Apply(ops []mapwatch.Op) {
 			write.Delete, entry = false, make([]byte, m.schema.Value.Bytes())
 		}
 		var element []byte
-		rowless := m.tables != nil && !write.Delete && schema.Rowless(m.schema, entry) != nil
+		rowless := m.tables != nil && !write.Delete && m.schema.Rowless(entry) != nil
 		if elements != nil && i >= first {
 			element = elements[i-first]
 		} else if m.subset != nil || rowless || levels || (!write.Delete && updatesRead) {
@@ -508,12 +508,12 @@ func (m *Translated) Apply(ops []mapwatch.Op) {
 					m.schema.Value.KeepLater(to, present, entry, m.view.Now().UnixNano(), host, m.view.Earlier())
 				}
 				if rowless && present != nil {
-					schema.KeepRowless(m.schema, to, present, entry, host)
+					m.schema.KeepRowless(to, present, entry, host)
 				}
 				if keepsLocal {
 					keep = m.schema.Value.Keep(keep[:0], entry, present)
 					if fills {
-						schema.UnmarkInitial(&m.schema.Value, keep, entry)
+						m.schema.Value.UnmarkInitial(keep, entry)
 					}
 					copy(shape.Slot(write.Keep, cpu), keep)
 				}
@@ -522,10 +522,10 @@ func (m *Translated) Apply(ops []mapwatch.Op) {
 				continue
 			}
 			if m.overwrites != nil && element != nil {
-				shared, _ = schema.SharedValue(m.schema, shared[:0], write.Key, element, host)
+				shared, _ = m.schema.SharedValue(shared[:0], write.Key, element, host)
 				m.overwrites(op.Key, shared, now)
 				if !bytes.Equal(write.Value, value) {
-					op.Value, _ = schema.SharedValue(m.schema, nil, write.Key, write.Value, host)
+					op.Value, _ = m.schema.SharedValue(nil, write.Key, write.Value, host)
 				}
 			} else if m.overwrites != nil {
 				m.overwrites(op.Key, nil, now)
@@ -583,7 +583,7 @@ func (m *Translated) HasInterfaces() bool {
 }
 
 // HasNames reports whether the shared form replaces any field with a name, such as an interface name. m may be nil.
-func (m *Translated) HasNames() bool { return m != nil && schema.HasNames(m.schema) }
+func (m *Translated) HasNames() bool { return m != nil && m.schema.HasNames() }
 
 // Untranslatable returns why an entry's key and value cannot be translated for this host's kernel map, such as a missing
 // interface or table row. m may be nil.
@@ -611,17 +611,17 @@ func (m *Translated) LatestTime(value []byte) (latest time.Time, hasDeadline boo
 	if !m.HasTimes() {
 		return latest, false
 	}
-	for _, at := range schema.Times(&m.schema.Value, value) {
+	for _, at := range m.schema.Value.Times(value) {
 		if at.After(latest) {
 			latest = at
 		}
 	}
-	return latest, schema.Deadline(&m.schema.Value, value) != 0
+	return latest, m.schema.Value.Deadline(value) != 0
 }
 
 // IsPermanent reports whether a value in shared form has a deadline that never passes. m may be nil.
 func (m *Translated) IsPermanent(value []byte) bool {
-	return m != nil && schema.Deadline(&m.schema.Value, value) == math.MaxInt64
+	return m != nil && m.schema.Value.Deadline(value) == math.MaxInt64
 }
 
 // HasTimeWithin reports whether a value in shared form has a time within the last d. It uses this host's clock, even if other

@@ -88,6 +88,9 @@ func (w *Windows) Report(key []byte, author reconcile.Author, at int64, totals [
 	w.elementLocked(key).Report(author, at, totals)
 }
 
+// Redeclare does nothing, because counters with windows have no notes to void.
+func (w *Windows) Redeclare(uint16) {}
+
 // Exchange implements mapwatch.Tally. It ignores TallyOp.Others, because a plain total does not say
 // in which time window the other hosts counted. Their counts arrive through Report instead.
 func (w *Windows) Exchange(ops []mapwatch.TallyOp) {

@@ -120,7 +120,7 @@ func (p *printer) entry(c reconcile.Copy) status.Entry {
 
 // agesOf returns the ages of the time fields of a value in shared form.
 func agesOf(of *schema.Part, value []byte, now time.Time) (ages []layout.Replacement) {
-	for place, at := range schema.Times(of, value) {
+	for place, at := range of.Times(value) {
 		text := "just now"
 		if age := now.Sub(at).Truncate(time.Second); age > 0 {
 			text = phrase.Rounded(age) + " ago"

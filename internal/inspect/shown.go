@@ -69,7 +69,7 @@ func (p *printer) valueShown(value, element []byte, ages []layout.Replacement) s
 		return ""
 	}
 	part := &p.fields.Schema().Value
-	mask := schema.LocalMask(part, value)
+	mask := part.LocalMask(value)
 	switch {
 	case mask == nil && p.valueHasForms:
 		return layout.FormatWith(p.value, p.fields.ShowValue(value), ages)
@@ -77,7 +77,7 @@ func (p *printer) valueShown(value, element []byte, ages []layout.Replacement) s
 		return ""
 	}
 	// In a per-CPU map, each CPU has its own local fields, so no single number is true.
-	known := len(element) == len(value) && p.fields.Map.Shape().CPUs == 0 && bytes.Equal(mask, schema.LocalMask(part, element))
+	known := len(element) == len(value) && p.fields.Map.Shape().CPUs == 0 && bytes.Equal(mask, part.LocalMask(element))
 	shown := p.fields.ShowValue(value)
 	for i, bits := range mask {
 		shown[i] &^= bits

@@ -26,7 +26,7 @@ func (p *printer) timesOf(value []byte) status.Times {
 
 func (t times) All() iter.Seq[status.TimeField] {
 	return func(yield func(status.TimeField) bool) {
-		for place, at := range schema.Times(t.of, []byte(t.shared)) {
+		for place, at := range t.of.Times([]byte(t.shared)) {
 			if !yield(status.TimeField{At: place.At, Bytes: place.Bytes, Time: at}) {
 				return
 			}

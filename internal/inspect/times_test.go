@@ -43,7 +43,7 @@ func TestPrintedTimesAreReadBack(t *testing.T) {
 			}
 			for _, word := range value.Times {
 				moment, _ := keytext.ParseTime(word.Text, now)
-				exact, err := schema.StoreTime(&s.Value, value.Bytes, schema.Place{At: word.At, Bytes: word.Bytes}, moment, h)
+				exact, err := s.Value.StoreTime(value.Bytes, schema.Place{At: word.At, Bytes: word.Bytes}, moment, h)
 				if err != nil || !exact {
 					t.Fatalf("%s: exact %t, %v", text, exact, err)
 				}
@@ -52,7 +52,7 @@ func TestPrintedTimesAreReadBack(t *testing.T) {
 			return shared
 		}
 		momentOf := func(shared []byte) (moment time.Time) {
-			for _, moment = range schema.Times(&s.Value, shared) {
+			for _, moment = range s.Value.Times(shared) {
 			}
 			return moment
 		}

@@ -144,7 +144,7 @@ func onlyReading(k Keys) ([]byte, error) {
 		return k.number, nil
 	}
 	if len(k.readings) == 1 {
-		return First(k), nil
+		return k.first(), nil
 	}
 	var choices []string
 	for _, r := range k.readings {

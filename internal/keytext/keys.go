@@ -306,9 +306,9 @@ func (k Keys) OneKey(has func(key []byte) (bool, error)) ([]byte, error) {
 	return one, nil
 }
 
-// First returns the key for the first interpretation of the parsed text, with 0 in the bits that
-// the text leaves unspecified. k must come from Parse.
-func First(k Keys) []byte { return k.readings[0].key }
+// first returns the key for the first reading of the parsed text, with 0 in the bits that the text
+// leaves unspecified. k must come from Parse.
+func (k Keys) first() []byte { return k.readings[0].key }
 
 // Resolve returns the one key of a map that the user's text k stands for. If the text gives whole
 // keys, Keys.OneKey chooses. If it omits fields, Resolve prefers the key with zeros in these
@@ -317,11 +317,11 @@ func First(k Keys) []byte { return k.readings[0].key }
 //
 // has reports whether the map has a key. each calls visit with all keys of the map, and returns the
 // first error.
-func Resolve(k Keys, has func(key []byte) (bool, error), each func(visit func(key []byte) error) error) ([]byte, error) {
+func (k Keys) Resolve(has func(key []byte) (bool, error), each func(visit func(key []byte) error) error) ([]byte, error) {
 	if k.Exact() != nil {
 		return k.OneKey(has)
 	}
-	key := First(k)
+	key := k.first()
 	if known, err := has(key); known || err != nil {
 		return key, err
 	}

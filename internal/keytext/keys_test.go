@@ -205,7 +205,7 @@ func TestResolve(t *testing.T) {
 			t.Fatal(err)
 		}
 		has := func(key []byte) (bool, error) { return strings.Contains(test.keys, hex.EncodeToString(key)), nil }
-		got, err := Resolve(keys, has, func(visit func([]byte) error) error {
+		got, err := keys.Resolve(has, func(visit func([]byte) error) error {
 			for digits := range strings.FieldsSeq(test.keys) {
 				key, _ := hex.DecodeString(digits)
 				if err := visit(key); err != nil {

@@ -51,7 +51,7 @@ func appendNative(dst []byte, n uint64, size int) []byte {
 
 // Number returns the key that a text means as a decimal number, if the text can also be read as hex
 // and the key's type is a number. Otherwise it returns nil.
-func Number(k Keys) []byte { return k.number }
+func (k Keys) Number() []byte { return k.number }
 
 // OfDigits returns a warning if a text that looks like a number was read as other bytes, or else "".
 // read has the parsed bytes. Digits with a leading zero are taken for hex without a warning, and so

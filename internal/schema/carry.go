@@ -22,7 +22,7 @@ type Dumped struct {
 // A dump does not say where its fields were. But they are the bytes in which its two forms differ, and
 // their slots are in the order of the members. Carry returns false unless these match the fields of p
 // exactly, apart from fields in new members.
-func Carry(p *Part, dst, key []byte, d Dumped) ([]byte, bool) {
+func (p *Part) Carry(dst, key []byte, d Dumped) ([]byte, bool) {
 	if len(d.Shared) < len(d.Host) {
 		return nil, false
 	}
@@ -87,7 +87,7 @@ func isAll(b []byte, want byte) bool {
 
 // Agree reports whether the host form and the shared form of a key or value are equal outside of the
 // fields of p. It is false if either has the wrong size.
-func Agree(p *Part, host, shared []byte) bool {
+func (p *Part) Agree(host, shared []byte) bool {
 	if len(host) != p.hostBytes || len(shared) != p.sharedBytes {
 		return false
 	}

@@ -64,15 +64,15 @@ func TestCarry(t *testing.T) {
 				t.Fatal(err)
 			}
 			want, _ := is.Shared(nil, now.Bytes, h)
-			got, carried := Carry(is, nil, nil, Dumped{host, shared, now.Bytes, now.Places})
+			got, carried := is.Carry(nil, nil, Dumped{host, shared, now.Bytes, now.Places})
 			if carried != c.carried || carried && !bytes.Equal(got, want) {
 				t.Errorf("%s into %s: got %x (%t), want %x (%t)", text, c.members, got, carried, want, c.carried)
 			}
 		}
-		if !Agree(was, host, shared) {
+		if !was.Agree(host, shared) {
 			t.Errorf("%s disagrees with its shared form", text)
 		}
-		if host[0]++; Agree(was, host, shared) {
+		if host[0]++; was.Agree(host, shared) {
 			t.Errorf("%s agrees with its shared form after an edit", text)
 		}
 	}

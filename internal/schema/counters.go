@@ -7,7 +7,7 @@ import (
 )
 
 // Rising returns a bit for each of p.Counters, which is set if the field has Field.Up.
-func Rising(p *Part) (bits uint16) {
+func (p *Part) Rising() (bits uint16) {
 	counter := 0
 	for i := range p.fields {
 		if f := &p.fields[i]; f.kind == Count {

@@ -25,8 +25,8 @@ func TestCountUpHasTheLayoutOfCount(t *testing.T) {
 	if up.String() != plain.String() {
 		t.Errorf("the layout is %q, want %q", up, plain)
 	}
-	if Rising(&plain.Value) != 0 || Rising(&up.Value) != 0b10 {
-		t.Errorf("rising are %b and %b, want none and the second", Rising(&plain.Value), Rising(&up.Value))
+	if plain.Value.Rising() != 0 || up.Value.Rising() != 0b10 {
+		t.Errorf("rising are %b and %b, want none and the second", plain.Value.Rising(), up.Value.Rising())
 	}
 	if f, err := ParseField("value", "count up"); err != nil || f.String() != "count up" {
 		t.Errorf("count up is read as %q (%v)", f, err)

@@ -9,12 +9,12 @@ import (
 // Values are in host form unless a function says otherwise.
 
 // HasLaterTime reports whether a has a later time than b in a field that applies to both.
-func HasLaterTime(p *Part, a, b []byte) bool {
+func (p *Part) HasLaterTime(a, b []byte) bool {
 	return slices.ContainsFunc(p.fields, func(f field) bool { return f.isLater(a, b) })
 }
 
 // TakeLaterTimes copies each time of from that is later than the same field of to.
-func TakeLaterTimes(p *Part, to, from []byte) {
+func (p *Part) TakeLaterTimes(to, from []byte) {
 	for i := range p.fields {
 		if f := &p.fields[i]; f.isLater(from, to) {
 			copy(to[f.at:][:f.bytes], from[f.at:])
@@ -30,13 +30,13 @@ func (f *field) isLater(a, b []byte) bool {
 }
 
 // HasAnyTime reports whether a value in shared form has a time that is not zero.
-func HasAnyTime(p *Part, shared []byte) bool {
+func (p *Part) HasAnyTime(shared []byte) bool {
 	return slices.ContainsFunc(p.fields, func(f field) bool {
 		return f.kind == Time && f.applies(shared) && binary.BigEndian.Uint64(shared[f.slot:]) != 0
 	})
 }
 
 // HasLocalBits reports whether an integer has both local and replicated bits.
-func HasLocalBits(p *Part) bool {
+func (p *Part) HasLocalBits() bool {
 	return slices.ContainsFunc(p.fields, func(f field) bool { return f.bitRange })
 }

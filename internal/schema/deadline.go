@@ -7,14 +7,14 @@ import (
 )
 
 // HasDeadline reports whether a Time field is declared a deadline.
-func HasDeadline(p *Part) bool {
+func (p *Part) HasDeadline() bool {
 	return slices.ContainsFunc(p.fields, func(f field) bool { return f.deadline })
 }
 
 // Deadline returns the wall time (ns since 1970) at which a value in shared form expires: the
 // latest of its deadlines. It returns 0 if the value has no deadline, and math.MaxInt64 if one of
 // its deadlines means never.
-func Deadline(p *Part, value []byte) (wall int64) {
+func (p *Part) Deadline(value []byte) (wall int64) {
 	for i := range p.fields {
 		if f := &p.fields[i]; f.deadline && f.applies(value) {
 			at := binary.BigEndian.Uint64(value[f.slot:])

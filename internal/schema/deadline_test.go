@@ -27,7 +27,7 @@ func TestDeadline(t *testing.T) {
 	if got := Effective(text); got != strings.ReplaceAll(text, " deadline", "") {
 		t.Errorf("effective: %q", got)
 	}
-	if !HasDeadline(&s.Value) || HasDeadline(&plain.Value) {
+	if !s.Value.HasDeadline() || plain.Value.HasDeadline() {
 		t.Error("HasDeadline does not follow the declaration")
 	}
 	for _, c := range []struct {
@@ -43,7 +43,7 @@ func TestDeadline(t *testing.T) {
 	} {
 		value, _ := binary.Append(nil, binary.NativeEndian, []uint32{c.first, c.second, 99})
 		shared, _ := s.Value.Shared(nil, append(value, c.applies...), &Host{Booted: 1000e9})
-		if got := Deadline(&s.Value, shared); got != c.want {
+		if got := s.Value.Deadline(shared); got != c.want {
 			t.Errorf("%+v: got %d", c, got)
 		}
 	}

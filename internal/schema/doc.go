@@ -25,8 +25,6 @@
 // The package is pure: it has no clock, file or socket. A [Host] holds the facts about
 // this host. Start reading at Part in translate.go.
 //
-// Package node/schema has aliases of the types, so every exported method and field is public.
-//
 // # Equality
 //
 // A host cannot hold every time exactly: its unit may be seconds, and no moment before its

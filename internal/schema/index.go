@@ -115,7 +115,7 @@ const PrefetchValues = 64
 // Prefetch loads into the CPU cache the rows needed to translate value(0) to value(n-1), so that
 // their cache misses overlap. Each value may be in host form or shared form; values of any other
 // size are ignored.
-func Prefetch(s *Schema, h *Host, n int, value func(i int) []byte) {
+func (s *Schema) Prefetch(h *Host, n int, value func(i int) []byte) {
 	for i := range s.Value.fields {
 		f := &s.Value.fields[i]
 		if f.kind != Number || h.table(f).byName.cells == nil {

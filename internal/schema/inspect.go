@@ -7,8 +7,7 @@ import (
 	"time"
 )
 
-// This file gives the configuration advisor access to compiled fields. It uses functions instead of
-// methods, because node/schema makes every method of these types public.
+// This file gives the configuration advisor access to compiled fields.
 
 // Place is where Compile found a field.
 type Place struct {
@@ -18,7 +17,7 @@ type Place struct {
 }
 
 // Places returns the fields of a key or value, ordered by their place.
-func Places(p *Part) (all []Place) {
+func (p *Part) Places() (all []Place) {
 	for i := range p.fields {
 		f := &p.fields[i]
 		all = append(all, Place{f.kind, f.at, f.bytes, p.describe(f)})
@@ -41,7 +40,7 @@ func Locate(f Field, key, value Type) (Place, error) {
 }
 
 // FixedPlaces returns the positions of the constant bytes in the keys that a Reference builds.
-func FixedPlaces(r *Reference) (all []Place) {
+func (r *Reference) FixedPlaces() (all []Place) {
 	at := 0
 	for _, p := range r.pieces {
 		if p.fixed != nil {
@@ -54,7 +53,7 @@ func FixedPlaces(r *Reference) (all []Place) {
 
 // LatestTime returns the latest Time field of a value in host form that is not after now. Both are
 // nanoseconds of the monotonic clock. Fields that count jiffies are left out.
-func LatestTime(p *Part, value []byte, now int64) (latest int64, known bool) {
+func (p *Part) LatestTime(value []byte, now int64) (latest int64, known bool) {
 	for i := range p.fields {
 		f := &p.fields[i]
 		if f.kind != Time || f.unit.ns == 0 || !f.applies(value) {
@@ -69,7 +68,7 @@ func LatestTime(p *Part, value []byte, now int64) (latest int64, known bool) {
 
 // Times yields the Time fields of a value in shared form, except those that are zero or mean
 // forever. The Place has no Text.
-func Times(p *Part, value []byte) iter.Seq2[Place, time.Time] {
+func (p *Part) Times(value []byte) iter.Seq2[Place, time.Time] {
 	return func(yield func(Place, time.Time) bool) {
 		for i := range p.fields {
 			f := &p.fields[i]
@@ -87,7 +86,7 @@ func Times(p *Part, value []byte) iter.Seq2[Place, time.Time] {
 // LocalMask marks the Local fields of a value in either form, over the bytes of its host form. It
 // returns nil if there are none. It leaves out ranges of bits, because the rest of such an integer is
 // what people look for.
-func LocalMask(p *Part, value []byte) (mask []byte) {
+func (p *Part) LocalMask(value []byte) (mask []byte) {
 	for i := range p.fields {
 		f := &p.fields[i]
 		if f.kind != Local || f.bitRange || !f.applies(value) {
@@ -105,7 +104,7 @@ func LocalMask(p *Part, value []byte) (mask []byte) {
 
 // Monotonic returns a function that converts nanoseconds of the host's monotonic clock to a
 // Field.Unit. It returns nil if the unit is invalid, or needs jiffies that are not known.
-func Monotonic(h *Host, unit string) func(ns int64) uint64 {
+func (h *Host) Monotonic(unit string) func(ns int64) uint64 {
 	u, err := parseUnit(unit)
 	if err != nil || u.ns == 0 && h.Hz == 0 {
 		return nil
@@ -120,7 +119,7 @@ func Monotonic(h *Host, unit string) func(ns int64) uint64 {
 }
 
 // InterfaceName returns the name of the interface that has, or last had, an index.
-func InterfaceName(h *Host, index uint64) (name string, known bool) {
+func (h *Host) InterfaceName(index uint64) (name string, known bool) {
 	found, known := h.Interfaces.names[index]
 	return found.String(), known
 }

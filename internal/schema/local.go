@@ -5,17 +5,16 @@ import (
 	"slices"
 )
 
-// This file tells a host's own bytes from those that the agent has written. Like inspect.go, it uses
-// functions instead of methods, because node/schema makes every method of Part public.
+// This file tells a host's own bytes from those that the agent has written.
 
 // HasInitial reports whether a Local field starts with the writer's bytes (Field.Initial).
-func HasInitial(p *Part) bool {
+func (p *Part) HasInitial() bool {
 	return slices.ContainsFunc(p.fields, func(f field) bool { return f.initial })
 }
 
 // IsVacant reports whether a value in host form is all zeros outside its Count fields. The counts
 // of other hosts can reach an array element before its entry does.
-func IsVacant(p *Part, value []byte) bool {
+func (p *Part) IsVacant(value []byte) bool {
 	from := 0
 	for i := range p.fields {
 		if f := &p.fields[i]; f.kind == Count {
@@ -30,7 +29,7 @@ func IsVacant(p *Part, value []byte) bool {
 
 // UnmarkInitial removes the fields with Field.Initial from a result of Part.Keep, so that a write
 // of value fills those fields.
-func UnmarkInitial(p *Part, keep, value []byte) {
+func (p *Part) UnmarkInitial(keep, value []byte) {
 	for i := range p.fields {
 		if f := &p.fields[i]; f.initial && f.applies(value) {
 			for j := range f.bytes {
@@ -42,7 +41,7 @@ func UnmarkInitial(p *Part, keep, value []byte) {
 
 // AppendKept appends the bits of the Local and Count fields of a value in either form. The agent's
 // overwrites leave these bits alone.
-func AppendKept(p *Part, dst, value []byte) []byte {
+func (p *Part) AppendKept(dst, value []byte) []byte {
 	for i := range p.fields {
 		if f := &p.fields[i]; f.kept() && f.applies(value) {
 			for j := range f.bytes {
@@ -56,7 +55,7 @@ func AppendKept(p *Part, dst, value []byte) []byte {
 // IsPristine reports whether the Local and Count fields of an element are as the agent inserts them
 // for an entry. A counter may still be zero, or have reached the entry's sum. Both values are in
 // shared form.
-func IsPristine(p *Part, element, entry []byte) bool {
+func (p *Part) IsPristine(element, entry []byte) bool {
 	for i := range p.fields {
 		f := &p.fields[i]
 		is := element[f.at:][:f.bytes]
@@ -77,7 +76,7 @@ func IsPristine(p *Part, element, entry []byte) bool {
 
 // AddKept adds the Local and Count fields of value to those of sum. Both can be in either form. A
 // field with Field.Initial is left alone, because other hosts would start with the sum.
-func AddKept(p *Part, sum, value []byte) {
+func (p *Part) AddKept(sum, value []byte) {
 	for i := range p.fields {
 		switch f := &p.fields[i]; {
 		case f.kind == Count:
@@ -96,7 +95,7 @@ func AddKept(p *Part, sum, value []byte) {
 }
 
 // CopyKept gives value the fields of sum that AddKept adds up.
-func CopyKept(p *Part, value, sum []byte) {
+func (p *Part) CopyKept(value, sum []byte) {
 	for i := range p.fields {
 		f := &p.fields[i]
 		if !f.kept() || f.initial || !f.applies(sum) || !f.applies(value) {

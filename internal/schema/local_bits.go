@@ -11,7 +11,7 @@ type bitRun struct {
 
 // LocalBits returns the bits of the Local fields that have no condition. It leaves out the start time
 // of the counters' window (Field.Since), which the counters depend on.
-func LocalBits(p *Part) Bits {
+func (p *Part) LocalBits() Bits {
 	var bits Bits
 	since := p.Since()
 	for i := range p.fields {

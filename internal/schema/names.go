@@ -27,7 +27,7 @@ func IsNamed(k Kind) bool { return k == Interface || k == Number || k == Hardwar
 func (f *field) copies() bool { return f.kind == HardwareAddress || len(f.whenKey) > 0 }
 
 // HasNames reports whether the shared form replaces any field of s with a name.
-func HasNames(s *Schema) bool {
+func (s *Schema) HasNames() bool {
 	named := func(f field) bool { return f.named() }
 	return slices.ContainsFunc(s.Key.fields, named) || slices.ContainsFunc(s.Value.fields, named)
 }
@@ -158,7 +158,7 @@ const removedMark = 1
 //
 // A mark in the key would change the key. So if h lacks a row that the key names, all numbers of
 // the value are marked.
-func MarkRemoved(s *Schema, key, value []byte, h *Host) (marked, row []byte) {
+func (s *Schema) MarkRemoved(key, value []byte, h *Host) (marked, row []byte) {
 	var keyRow []byte
 	for i := range s.Key.fields {
 		if f := &s.Key.fields[i]; f.namesRow(key) && h.table(f).loaded && !h.table(f).Resolves(f.nameIn(key)) {
@@ -190,7 +190,7 @@ func MarkRemoved(s *Schema, key, value []byte, h *Host) (marked, row []byte) {
 
 // IsAllMarked reports whether a value in shared form refers to table rows, and its owner has marked
 // all of them as removed.
-func IsAllMarked(s *Schema, value []byte) (marked bool) {
+func (s *Schema) IsAllMarked(value []byte) (marked bool) {
 	for i := range s.Value.fields {
 		if f := &s.Value.fields[i]; f.namesRow(value) {
 			marked = value[f.at] == removedMark
@@ -212,7 +212,7 @@ func (f *field) namesRow(shared []byte) bool {
 // with the primary name. Other hosts may take that for another interface. So where the names in
 // value and in the earlier value before mean the same number here, KeepNames copies the earlier
 // name into value. Both values are in shared form.
-func KeepNames(s *Schema, value, before []byte, h *Host) {
+func (s *Schema) KeepNames(value, before []byte, h *Host) {
 	for i := range s.Value.fields {
 		f := &s.Value.fields[i]
 		if !f.named() || !f.applies(value) || !f.applies(before) || f.equal(value, before) || isNoRow(f.nameIn(value)) {
@@ -271,7 +271,7 @@ func (f *field) nameOf(number uint64, h *Host) string {
 // reused reports that the number stands for something new, so a program may have written it since
 // the change. row reports that the field is a Number. If a foreign hardware address in a key has
 // become this host's own, all three results are true.
-func Moved(s *Schema, key, value []byte, was, is *Host) (moved, reused, row bool) {
+func (s *Schema) Moved(key, value []byte, was, is *Host) (moved, reused, row bool) {
 	check := func(p *Part, key, b []byte) {
 		for i := range p.fields {
 			if f := &p.fields[i]; f.named() && f.selects(key, b) {
@@ -296,7 +296,7 @@ func Moved(s *Schema, key, value []byte, was, is *Host) (moved, reused, row bool
 
 // SharedValue is Part.Shared for the value of the element with this key, both in host form. Fields
 // can depend on the key.
-func SharedValue(s *Schema, dst, key, value []byte, h *Host) (shared []byte, known bool) {
+func (s *Schema) SharedValue(dst, key, value []byte, h *Host) (shared []byte, known bool) {
 	return s.Value.shared(dst, key, value, h)
 }
 
@@ -309,7 +309,7 @@ func isNoRow(name []byte) bool {
 
 // Rowless returns an error if a value in shared form has a number that had no row on the host that
 // wrote it.
-func Rowless(s *Schema, value []byte) error {
+func (s *Schema) Rowless(value []byte) error {
 	for i := range s.Value.fields {
 		if f := &s.Value.fields[i]; f.kind == Number && isNoRow(f.nameIn(value)) {
 			return &MissingRow{Table: f.from.Target}
@@ -320,7 +320,7 @@ func Rowless(s *Schema, value []byte) error {
 
 // WithoutRows returns what a value in shared form would read as if its numbers were missing from their
 // lookup tables: one variant for each Number field that refers to a row, and one with all rows missing.
-func WithoutRows(s *Schema, value []byte) (forms [][]byte) {
+func (s *Schema) WithoutRows(value []byte) (forms [][]byte) {
 	none := bytes.Clone(value)
 	for i := range s.Value.fields {
 		if f := &s.Value.fields[i]; f.kind == Number && !isZero(f.nameIn(value)) {
@@ -338,7 +338,7 @@ func WithoutRows(s *Schema, value []byte) (forms [][]byte) {
 // so the entry would zero it on returning to the host that wrote it. If neither the entry (shared)
 // nor the existing element (present) has a row for a field, KeepRowless copies the element's number
 // into value. value and present are in host form.
-func KeepRowless(s *Schema, value, present, shared []byte, h *Host) {
+func (s *Schema) KeepRowless(value, present, shared []byte, h *Host) {
 	for i := range s.Value.fields {
 		if f := &s.Value.fields[i]; f.kind == Number && isNoRow(f.nameIn(shared)) && f.applies(present) && h.table(f).nameOf(f.load(present)) == nil {
 			f.store(value, f.load(present))

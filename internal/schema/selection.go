@@ -86,7 +86,7 @@ func joinSorted(texts []string, by string) string {
 type Selection []When
 
 // Select compiles the option "only" for the map with schema s.
-func Select(s *Schema, only Only) (Selection, error) {
+func (s *Schema) Select(only Only) (Selection, error) {
 	selection := make(Selection, len(only))
 	for i, all := range only {
 		for _, named := range all {

@@ -14,7 +14,7 @@ func selectIn(text string) (Selection, error) {
 		return nil, err
 	}
 	s, _ := Compile(nil, Type{Bytes: 5}, Type{Bytes: 16})
-	return Select(s, only)
+	return s.Select(only)
 }
 
 func TestSelection(t *testing.T) {

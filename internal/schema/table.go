@@ -238,10 +238,10 @@ func HardwareRow(name string, address []byte) Row {
 }
 
 // Sources returns where the tables of a schema come from.
-func Sources(s *Schema) []Source { return s.sources }
+func (s *Schema) Sources() []Source { return s.sources }
 
 // WithTables returns a copy of h that has a Table for each of the Sources of one schema.
-func WithTables(h *Host, tables []Table) *Host {
+func (h *Host) WithTables(tables []Table) *Host {
 	with := *h
 	with.tables = tables
 	return &with

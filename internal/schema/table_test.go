@@ -119,7 +119,7 @@ func TestSourceRead(t *testing.T) {
 		{[]byte{1, 2, 9, 9, 9, 9, 0, 1, 3, 4, 9, 9}, nil, 0},
 		{make([]byte, 12), nil, 0},
 	} {
-		if name, number := Sources(s)[0].Read(nil, test.key, value); number != test.number || !bytes.Equal(name, test.name) {
+		if name, number := s.Sources()[0].Read(nil, test.key, value); number != test.number || !bytes.Equal(name, test.name) {
 			t.Errorf("%x: row %d has %x", test.key, number, name)
 		}
 	}
@@ -134,7 +134,7 @@ func BenchmarkNames(b *testing.B) {
 		all = append(all, Row{n + 1, string(binary.BigEndian.AppendUint64(nil, n+1))})
 	}
 	table := Table{}.Move(all)
-	h, yardstick := WithTables(&Host{Booted: 1}, []Table{table, Table{}.Move(all)}), 0.0
+	h, yardstick := (&Host{Booted: 1}).WithTables([]Table{table, Table{}.Move(all)}), 0.0
 	for _, test := range []struct{ name, fields string }{
 		{"time", "value[0:8]: time"},
 		{"numbers", "value[0:4]: number in /a at key[0:4] by value[0:8]\nvalue[4:8]: number in /b at key[0:4] by value[0:8]"},

@@ -7,8 +7,7 @@ import (
 	"time"
 )
 
-// This file converts between moments and the numbers in Time fields, for an operator's writes. Like
-// inspect.go, it uses functions instead of methods.
+// This file converts between moments and the numbers in Time fields, for an operator's writes.
 
 // These are the errors of StoreTime.
 var (
@@ -19,7 +18,7 @@ var (
 // StoreTime writes a moment into the Time field at a place of a value in host form, in the field's
 // unit. The host's clock has no number for a moment before its boot, so the field then gets the boot,
 // and exact is false.
-func StoreTime(p *Part, value []byte, place Place, moment time.Time, h *Host) (exact bool, err error) {
+func (p *Part) StoreTime(value []byte, place Place, moment time.Time, h *Host) (exact bool, err error) {
 	for i := range p.fields {
 		f := &p.fields[i]
 		isAtPlace := f.kind == Time && f.at == place.At && f.bytes == place.Bytes
@@ -53,7 +52,7 @@ type Reading struct {
 }
 
 // Readings yields the Time fields of a value in host form.
-func Readings(p *Part, value []byte, h *Host) iter.Seq[Reading] {
+func (p *Part) Readings(value []byte, h *Host) iter.Seq[Reading] {
 	return func(yield func(Reading) bool) {
 		for i := range p.fields {
 			f := &p.fields[i]

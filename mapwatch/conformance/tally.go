@@ -204,7 +204,7 @@ func tallyChangesCounters(t *testing.T, s Subject) {
 	want("beside a Tally that is only open", exchange(earlier, 110), nil)
 	want("with a further counter", exchange(both, 5, 120), &mapwatch.TallyMismatch{Mark: 7, Others: []uint64{0, 110}, Found: []uint64{0, 110}, Unnoted: 1})
 	want("in the next process", exchange(open(first, second), 5, 120), nil)
-	both.(mapwatch.Redeclarer).Redeclare(2)
+	both.Redeclare(2)
 	want("after Redeclare", exchange(both, 6, 130), &mapwatch.TallyMismatch{Mark: 7, Others: []uint64{5, 0}, Found: []uint64{5, 120}, Unnoted: 2})
 	want("with the first counter only", exchange(open(first), 6), nil)
 	want("with the counter of the beginning", exchange(open(second), 130), &mapwatch.TallyMismatch{Mark: 7, Others: []uint64{0}, Found: []uint64{130}, Unnoted: 1})

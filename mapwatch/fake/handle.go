@@ -25,6 +25,9 @@ var _ mapwatch.Map = (*handle)(nil)
 
 func (h *handle) Shape() mapwatch.Shape { return h.shape }
 
+// ProgramsOnlyRead returns false: a test may write every map as a program.
+func (h *handle) ProgramsOnlyRead() bool { return false }
+
 // PinnedAt returns when the map was added, or 0 if the target is no pin, as that of a real map does.
 func (h *handle) PinnedAt() int64 {
 	if h.target.Path == "" {

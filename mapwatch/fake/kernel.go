@@ -65,6 +65,13 @@ func NewKernel(clock func() int64) *Kernel {
 	}
 }
 
+// CPUs reports every CPU as online and reachable.
+func (k *Kernel) CPUs() mapwatch.CPUs {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return mapwatch.CPUs{Possible: k.cpus, Online: k.cpus, Reachable: k.cpus}
+}
+
 // SetCPUs sets how many CPUs have a value in the per-CPU maps that AddMap makes from now on.
 // There are 2 at first.
 func (k *Kernel) SetCPUs(n int) {

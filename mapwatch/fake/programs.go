@@ -1,6 +1,10 @@
 package fake
 
-import "github.com/mapgossip/mapgossip/mapwatch"
+import (
+	"fmt"
+
+	"github.com/mapgossip/mapgossip/mapwatch"
+)
 
 // Programs implements mapwatch.Kernel. One program uses all maps, but for those of which Unload was
 // called.
@@ -17,6 +21,11 @@ func (k *Kernel) Programs() ([]mapwatch.Program, error) {
 		p.Maps = append(p.Maps, mapwatch.ProgramMap{ID: id, Type: "array_of_maps"})
 	}
 	return []mapwatch.Program{p}, nil
+}
+
+// Callees fails with mapwatch.ErrNotFound, because this kernel has no prog_array.
+func (k *Kernel) Callees(array uint32) ([]uint32, error) {
+	return nil, fmt.Errorf("open prog_array id:%d: %w", array, mapwatch.ErrNotFound)
 }
 
 // Unload ends the program that uses the map at a path. The map stays pinned.

@@ -50,7 +50,7 @@ func (h *handle) Tally(counters []mapwatch.Counter, _ layout.Layout) (mapwatch.T
 func (c *tally) Author() uint64 { return c.h.m.notes.author }
 func (c *tally) Close() error   { return nil }
 
-// Redeclare implements mapwatch.Redeclarer.
+// Redeclare implements mapwatch.Tally.
 func (c *tally) Redeclare(counters uint16) {
 	c.h.k.mu.Lock()
 	defer c.h.k.mu.Unlock()

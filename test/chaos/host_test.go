@@ -17,7 +17,6 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip/simnet"
-	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 	"github.com/mapgossip/mapgossip/node"
@@ -231,10 +230,6 @@ type gatedMap struct {
 	mapwatch.Map
 	gate *gate
 }
-
-func (m *gatedMap) PinnedAt() int64 { return m.Map.(interface{ PinnedAt() int64 }).PinnedAt() }
-
-func (m *gatedMap) MayEvict() bool { return m.Map.(hostmap.Evictor).MayEvict() }
 
 func (g *gate) Open(target string) (mapwatch.Map, error) {
 	m, err := g.Kernel.Open(target)

@@ -14,11 +14,6 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
 
-// tailCaller is a mapwatch.Kernel that knows which programs are in a prog_array.
-type tailCaller interface {
-	Callees(array uint32) ([]uint32, error)
-}
-
 // reach is the set of maps that are related to the replicated maps: the maps of the programs that
 // use them, of the programs that share a map with those programs, and of the programs before and
 // after a tail call.
@@ -38,7 +33,6 @@ func (s Setup) reachOf(programs []mapwatch.Program, from []uint32) reach {
 	r := reach{maps: make(map[uint32]mapwatch.ProgramMap), inner: make(map[uint32][]uint32), hidden: make(map[uint32]error)}
 	callees, seen := make(map[uint32][]uint32), make(map[uint32]bool) // callees is keyed by prog_array, and seen by map.
 	calledBy := make(map[uint32][]uint32)                             // calledBy lists the prog_arrays that contain each program.
-	caller, knowsCalls := s.Kernel.(tailCaller)
 	for _, p := range programs {
 		for _, m := range p.Maps {
 			var err error
@@ -51,8 +45,8 @@ func (s Setup) reachOf(programs []mapwatch.Program, from []uint32) reach {
 				r.inner[m.ID] = idsOf(inner)
 				r.hidesInner = r.hidesInner || err != nil
 
-			case m.Type == "prog_array" && knowsCalls:
-				callees[m.ID], err = caller.Callees(m.ID)
+			case m.Type == "prog_array":
+				callees[m.ID], err = s.Kernel.Callees(m.ID)
 				for _, id := range callees[m.ID] {
 					calledBy[id] = append(calledBy[id], m.ID)
 				}

@@ -274,7 +274,7 @@ func (w *Watched) inferInterface(of word, all [][]timedNumber, guessed bool) (_ 
 			if n.n == 0 {
 				continue
 			}
-			name, known := schema.InterfaceName(w.host, n.n)
+			name, known := w.host.InterfaceName(n.n)
 			if !known {
 				return nil, ""
 			}

@@ -31,7 +31,7 @@ func (w *Watched) ChangesShared(a Advice) bool {
 func (w *Watched) covered(fields []Advised) []bool {
 	covered := make([]bool, w.Value.Bytes)
 	if s, err := w.compile(fields...); err == nil {
-		for _, p := range schema.Places(&s.Value) {
+		for _, p := range s.Value.Places() {
 			mark(covered, p.At, p.Bytes)
 		}
 	}

@@ -15,7 +15,4 @@
 //
 // Every result is a guess. A wrong time or interface field does harm, so a field is advised only if
 // several elements support it and none contradicts it. Only strong evidence sets [Advised.Sure].
-//
-// Package node/schema has aliases of the types, so every exported method and field is public.
-// Add functions instead.
 package sample

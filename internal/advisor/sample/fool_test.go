@@ -32,7 +32,7 @@ type member struct {
 func drawMember(random *rand.Rand, h *schema.Host, uptime time.Duration) member {
 	units := []string{"", "us", "ms", "s", "jiffies", "jiffies/256"}
 	unit := units[random.IntN(len(units))]
-	ticks := func(d time.Duration) uint64 { return schema.Monotonic(h, unit)(int64(d)) }
+	ticks := func(d time.Duration) uint64 { return h.Monotonic(unit)(int64(d)) }
 	unitNS := map[string]uint64{"us": 1e3, "ms": 1e6, "s": 1e9}[unit]
 	span := func(d time.Duration) uint64 { return ticks(time.Hour+d) - ticks(time.Hour) }
 	lives := []time.Duration{time.Second, 10 * time.Second, time.Minute, 20 * time.Minute, time.Hour, 24 * time.Hour}

@@ -64,7 +64,7 @@ func (w *Watched) Life(a Advice) Life {
 		} else if !known { // No timestamp shows the last use, but packets changed other bytes repeatedly.
 			last = e.values[len(e.values)-1].from
 		}
-		idle := time.Duration(e.seen - max(last, e.keptAt))
+		idle := time.Duration(e.seen - last)
 		l.Idle = max(l.Idle, idle)
 		if e.deleted && idle > soon {
 			l.Timeout = min(cmp.Or(l.Timeout, idle), idle)
@@ -80,31 +80,11 @@ func (w *Watched) Life(a Advice) Life {
 // lastUse returns when programs last set a time of the element. A time that was in the future when
 // it was read is an expiry, so the moment of the change counts instead.
 func (e *element) lastUse(value *schema.Part, until int64) (last int64, known bool) {
-	last, known = schema.LatestTime(value, e.last(), until)
+	last, known = value.LatestTime(e.last(), until)
 	if r := e.values[len(e.values)-1]; known && r.from != 0 && last > r.to+int64(soon) {
 		return r.from, true
 	}
 	return last, known
-}
-
-// NoteKeeper tells w about a map k of parent elements. Life then counts a use of a parent as a use
-// of its dependent in w, because programs keep both directions of a connection while either has
-// packets. The Advice has the fields of k. NoteKeeper does nothing if k is a per-CPU map, or if
-// k.Key or the Advice does not fit its types. The agent does not call NoteKeeper, but it is public
-// API through node.Study.
-func (w *Watched) NoteKeeper(k Keeper, a Advice) {
-	r, err := schema.CompileReference(k.Key, k.Watched.Key, k.Value)
-	s, wrong := k.compile(a.Fields...)
-	if err != nil || wrong != nil || k.CPUs > 0 {
-		return
-	}
-	for key, e := range k.elements {
-		if to := w.elements[string(r.Append(nil, []byte(key), e.last()))]; to != nil {
-			if last, known := e.lastUse(&s.Value, k.until); known {
-				to.keptAt = max(to.keptAt, last)
-			}
-		}
-	}
 }
 
 // usualTimeout is the guess for a program's longest timeout: that of established TCP connections in

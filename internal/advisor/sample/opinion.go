@@ -218,7 +218,7 @@ func (c column) asInterface() Opinion {
 		return Opinion{Kind: schema.Interface, Support: Refuted}
 	}
 	return Opinion{Kind: schema.Interface, Support: vote(numbers, func(n uint64) bool {
-		_, known := schema.InterfaceName(c.w.host, n)
+		_, known := c.w.host.InterfaceName(n)
 		return known
 	})}
 }
@@ -230,7 +230,7 @@ func (c column) asTime(expected string) Opinion {
 	numbers := c.latest()
 	now := c.w.until
 	between := func(unit string, from, to int64) Support {
-		clock := schema.Monotonic(c.w.host, unit)
+		clock := c.w.host.Monotonic(unit)
 		return vote(numbers, func(n uint64) bool {
 			if clock == nil || c.of.bytes < 4 {
 				return false
@@ -240,14 +240,14 @@ func (c column) asTime(expected string) Opinion {
 		})
 	}
 	o := Opinion{Kind: schema.Time, Unit: expected, Support: min(Silent, between(expected, min(soonest, now/2), now+20*year))}
-	if len(numbers) == 0 || schema.Monotonic(c.w.host, expected) == nil {
+	if len(numbers) == 0 || c.w.host.Monotonic(expected) == nil {
 		return Opinion{}
 	}
 	// Configured durations are round numbers, and clock readings are not.
 	round := !slices.ContainsFunc(numbers, func(n uint64) bool { return n%uint64(time.Millisecond) != 0 })
 	constant := slices.Min(numbers) == slices.Max(numbers)
 	for _, unit := range append([]string{expected}, clockUnits()...) {
-		switch clock := schema.Monotonic(c.w.host, unit); {
+		switch clock := c.w.host.Monotonic(unit); {
 		case clock == nil:
 		case unit != expected && strings.HasPrefix(unit, "jiffies") && constant:
 			// A constant is not tested as jiffies, because an IPv4 address that ends in .1 can be
@@ -288,7 +288,7 @@ func (w *Watched) nearWallTime(numbers []uint64) bool {
 // values advance much more slowly than the clock.
 func (c column) motion(unit string) Motion {
 	all := c.w.series(c.of, nil)
-	clock := schema.Monotonic(c.w.host, unit)
+	clock := c.w.host.Monotonic(unit)
 	if clock == nil {
 		return Undecided
 	}
@@ -331,7 +331,7 @@ func (c column) show(o Opinion) string {
 		text := fmt.Sprintf("0x%x", value)
 		if slices.Contains([]int{1, 2, 4, 8}, c.of.bytes) {
 			n := c.of.number.Load(b)
-			name, known := schema.InterfaceName(c.w.host, n)
+			name, known := c.w.host.InterfaceName(n)
 			text = fmt.Sprint(n)
 			switch {
 			case known && o.Kind == schema.Interface:
@@ -349,7 +349,7 @@ func (c column) show(o Opinion) string {
 		texts = append(texts, text)
 	}
 	if o.Kind == schema.Time && o.Support > Silent {
-		texts = append(texts, fmt.Sprint("with the clock at ", schema.Monotonic(c.w.host, o.Unit)(c.w.until)))
+		texts = append(texts, fmt.Sprint("with the clock at ", c.w.host.Monotonic(o.Unit)(c.w.until)))
 	}
 	return strings.Join(texts, ", ")
 }

@@ -128,7 +128,7 @@ func (w *Watched) Takes(p *Pool) (t Taken, is bool) {
 			continue
 		}
 		t = Taken{Port: port}
-		for _, fixed := range schema.FixedPlaces(r) {
+		for _, fixed := range r.FixedPlaces() {
 			t.Zeros = append(t.Zeros, code.Member{At: fixed.At, Bytes: fixed.Bytes})
 		}
 		if took := w.taking(taken, r); took != nil {

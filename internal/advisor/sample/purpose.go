@@ -166,7 +166,7 @@ func (w *Watched) isPutOff(of word, a Advice) bool {
 	if at < 0 {
 		return false
 	}
-	clock := schema.Monotonic(w.host, a.Fields[at].Unit)
+	clock := w.host.Monotonic(a.Fields[at].Unit)
 	early := 0
 	for _, numbers := range w.series(of, nil) {
 		for i := 1; i < len(numbers) && clock != nil; i++ {

@@ -33,7 +33,7 @@ func (w *Watched) Compare(fields []schema.Field) (missing []Advised, wrong []str
 			missing = append(missing, f)
 		}
 	}
-	for _, f := range schema.Places(&has.Value) {
+	for _, f := range has.Value.Places() {
 		if t := w.evidence(rawWord("value", f.At, f.Bytes)); f.Kind == schema.Time && t.duration && len(t.clock) == 0 {
 			wrong = append(wrong, f.Text)
 		}
@@ -139,7 +139,7 @@ func (w *Watched) OtherClock(fields []schema.Field) string {
 		if f.Kind != schema.Time || f.When != nil || m.Bytes == 0 || len(w.elements) == 0 {
 			continue
 		}
-		ticks := schema.Monotonic(w.host, f.Unit)
+		ticks := w.host.Monotonic(f.Unit)
 		ahead := 0
 		for _, e := range w.elements {
 			if ticks != nil && schema.NumberOf(m.Bytes).Load(e.last()[m.At:][:m.Bytes]) > ticks(w.until+int64(month)) {

@@ -38,7 +38,7 @@ func (w *Watched) inferTime(of word, all [][]timedNumber, late int64) (_ *Advise
 	var found *Advised
 	most := FewElements - 1
 	for _, text := range clockUnits() {
-		clock := schema.Monotonic(w.host, text)
+		clock := w.host.Monotonic(text)
 		if clock == nil {
 			continue
 		}

@@ -48,7 +48,6 @@ type element struct {
 	seen    int64 // seen is the monotonic start time of the latest read that found the element.
 	read    int   // read is the value of Watched.reads during that read.
 	place   int   // place is the element's position in that read.
-	keptAt  int64 // keptAt is the monotonic time of the latest use of a referring element; see NoteKeeper.
 	deleted bool  // deleted is true if a later read did not find the element.
 }
 

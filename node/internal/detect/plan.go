@@ -3,7 +3,6 @@ package detect
 import (
 	"time"
 
-	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
@@ -96,5 +95,6 @@ func (sc *Scanner) needsFullScan(m *Map, requested bool, now int64) bool {
 // isList reports whether a map is known to hold no connections, so that nothing breaks if a rare new
 // key is noticed a little later. A map without options may be a table of connections.
 func isList(m *feature.Map) bool {
-	return !m.State.HasOwners() && (m.DeclaredKey().Kind != "" || hostmap.ProgramsOnlyRead(m.Kernel))
+	onlyRead := m.Kernel != nil && m.Kernel.ProgramsOnlyRead()
+	return !m.State.HasOwners() && (m.DeclaredKey().Kind != "" || onlyRead)
 }
