@@ -12,9 +12,10 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// ParseKey returns the key that a text stands for, see ParseKeys. Of several, it returns the one
-// that the map has. If the text leaves out fields, that is the key in which they are zero, or else
-// the only one that has the others.
+// ParseKey returns the key that a text stands for. It reads Entry.Key, Entry.KeyText, and the forms
+// that 'mapgossip get --help' lists. Of several keys, it returns the one that the map has. If the
+// text leaves out fields, that is the key in which they are zero, or else the only one that has the
+// others.
 //
 // Errors: ErrUnknownMap, ErrKey with what is expected or with the keys that it can be, ErrStopped,
 // or the cause of the end of ctx.

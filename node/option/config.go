@@ -2,9 +2,6 @@ package option
 
 import (
 	"time"
-
-	"github.com/mapgossip/mapgossip/internal/option/syntax"
-	"github.com/mapgossip/mapgossip/internal/schema"
 )
 
 // MapConfig is one map to replicate, or a pattern that stands for several.
@@ -169,18 +166,3 @@ const (
 	PerCPUAny  PerCPU = "any"  // what the program on one CPU writes is good for all, as with connections
 	PerCPUSum  PerCPU = "sum"  // like any, but for the Count fields: each CPU counts for itself
 )
-
-// KeepsLocal reports whether Fields leave some bytes of the map to each host.
-func (o *MapOptions) KeepsLocal() bool {
-	fields, err := schema.ParseFields(o.Fields)
-	return err == nil && schema.HasLocal(fields)
-}
-
-// FreeTargets returns the targets of the queues and numbers that Free names.
-func (o *MapOptions) FreeTargets() (targets []string) {
-	all, _ := syntax.ParseFree(o.Free) // Validate reports the errors.
-	for _, p := range all {
-		targets = append(targets, p.Target)
-	}
-	return targets
-}
