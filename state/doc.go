@@ -5,8 +5,8 @@
 // was appended after it: a store that has collected a tombstone can accept an
 // older entry, and the kernel map then holds that entry.
 //
-// Programs outside this module can rely only on what docs/embedding.md offers. Everything else
-// here may change with any release.
+// Programs outside this module can rely only on what docs/embedding.md offers. That is [FS], the
+// type of Config.StateFS: implement it to keep the state elsewhere than in a directory.
 //
 // This is what [Open] returns of the entries that were appended before a
 // successful [Dir.Flush], while the Dir was not [Dir.Broken]:
