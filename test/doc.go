@@ -1,5 +1,5 @@
-// Package test checks the repository as a whole: its imports, its docs, its suites, and the names
-// that releases have promised. docs/contributing/testing.md says how to run the suites below it.
+// Package test checks the repository as a whole: its imports, its docs, its suites, and the
+// programs of the last release. docs/contributing/testing.md says how to run the suites below it.
 //
 // Suites:
 //

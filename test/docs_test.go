@@ -12,7 +12,6 @@ import (
 	"testing"
 
 	"github.com/mapgossip/mapgossip"
-	"github.com/mapgossip/mapgossip/test/upgrade"
 )
 
 // read returns the files of the module whose path matches, by their path from its
@@ -84,16 +83,15 @@ func TestLinks(t *testing.T) {
 	}
 }
 
-// TestIndex: the index of the manual, or that of the reference, links to each page. A pointer, which has
-// only a title and one line, stays for the messages of releases and needs no link.
+// TestIndex: the index of the manual, or that of the reference, links to each page.
 func TestIndex(t *testing.T) {
 	texts := pages(t)
 	linked := map[string]bool{"docs/README.md": true}
 	for _, found := range link.FindAllStringSubmatch(texts["docs/README.md"]+texts["docs/reference.md"], -1) {
 		linked[filepath.Join("docs", found[1])] = true
 	}
-	for path, text := range texts {
-		if strings.HasPrefix(path, "docs/") && strings.Count(text, "\n") > 3 && !linked[path] {
+	for path := range texts {
+		if strings.HasPrefix(path, "docs/") && !linked[path] {
 			t.Errorf("neither docs/README.md nor docs/reference.md links to %s", path)
 		}
 	}
@@ -127,26 +125,14 @@ func TestPages(t *testing.T) {
 	}
 }
 
-// TestNamedPages: each page that today's files name exists. So does each page that a release
-// names outside its Go comments, because its messages still send users there.
+// TestNamedPages: each page that a file names exists.
 func TestNamedPages(t *testing.T) {
 	texts := pages(t)
 	named := regexp.MustCompile(`\bdocs/[a-z/-]+\.md`)
-	check := func(version, path, text string) {
+	for path, text := range read(t, func(path string) bool { return !strings.HasPrefix(path, "bin/") && !strings.HasPrefix(path, "dist/") }) {
 		for _, page := range named.FindAllString(text, -1) {
 			if texts[page] == "" {
-				t.Errorf("%s of %s names %s, which does not exist", path, version, page)
-			}
-		}
-	}
-	for path, text := range read(t, func(path string) bool { return !strings.HasPrefix(path, "bin/") && !strings.HasPrefix(path, "dist/") }) {
-		check("today", path, text)
-	}
-	comment := regexp.MustCompile(`(?m)^\s*//.*| // .*`)
-	for _, commit := range upgrade.Releases() {
-		for path, text := range tree(t, commit) {
-			if filepath.Ext(path) != ".md" && !strings.HasPrefix(path, "test/") {
-				check(commit, path, comment.ReplaceAllString(text, ""))
+				t.Errorf("%s names %s, which does not exist", path, page)
 			}
 		}
 	}

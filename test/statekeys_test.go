@@ -3,19 +3,42 @@ package test
 import (
 	"cmp"
 	"go/types"
+	"os"
 	"path"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 )
 
-// stateKeys returns a line for each value in the JSON part of the state: its keys, and its type.
-// TestReleased compares the lines with those of each release.
-func stateKeys(t testing.TB, files map[string]string) []string { return walkState(t, files).lines }
+// TestStateKeysStay: stored state opens whole, so each key of its JSON part stays, with its type.
+// With -update, the test adds new keys to its list. It never removes one.
+func TestStateKeysStay(t *testing.T) {
+	const file = "testdata/state-keys.txt"
+	text, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	listed := strings.FieldsFunc(string(text), func(r rune) bool { return r == '\n' })
+	today := walkState(t).lines
+	for _, line := range listed {
+		if !slices.Contains(today, line) {
+			t.Errorf("stored state says that %s, but the agent does not read that: keep the field and its type", line)
+		}
+	}
+	all := slices.Compact(slices.Sorted(slices.Values(slices.Concat(listed, today))))
+	if *update {
+		if err := os.WriteFile(file, []byte(strings.Join(all, "\n")+"\n"), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	} else if len(all) > len(listed) {
+		t.Errorf("the state has new keys: add them to %s with 'go test ./test -run TestStateKeysStay -update'", file)
+	}
+}
 
 // TestStateKeysExplicit: to rename a Go field cannot change the format of the state.
 func TestStateKeysExplicit(t *testing.T) {
-	for _, field := range walkState(t, read(t, func(path string) bool { return strings.HasSuffix(path, ".go") })).implicit {
+	for _, field := range walkState(t).implicit {
 		t.Errorf("the state has %s under its Go name: give the field a key, as in `json:\"key\"`", field)
 	}
 }
@@ -23,17 +46,13 @@ func TestStateKeysExplicit(t *testing.T) {
 // stateWalk visits all that the JSON part of the state reaches.
 type stateWalk struct {
 	*checker
-	lines    []string
+	lines    []string // one for each value: its keys, and its type
 	implicit []string // fields that do not name their key
 }
 
-func walkState(t testing.TB, files map[string]string) *stateWalk {
-	w := &stateWalk{checker: newChecker(t, files)}
-	if w.has("node") {
-		w.value("", w.lookup("node", "stateMeta"))
-	} else { // the first release
-		w.value("", w.lookup("", "note"))
-	}
+func walkState(t *testing.T) *stateWalk {
+	w := &stateWalk{checker: newChecker(t, read(t, func(path string) bool { return strings.HasSuffix(path, ".go") }))}
+	w.value("", w.lookup("node", "stateMeta"))
 	return w
 }
 
