@@ -167,3 +167,27 @@ const (
 	OriginLocal  = status.OriginLocal
 	OriginRemote = status.OriginRemote
 )
+
+// The kinds of an Obstacle. Package status documents them.
+const (
+	ObstacleMap       = status.ObstacleMap
+	ObstacleProgram   = status.ObstacleProgram
+	ObstacleDirection = status.ObstacleDirection
+	ObstacleFrozen    = status.ObstacleFrozen
+	ObstacleStandby   = status.ObstacleStandby
+	ObstacleInterface = status.ObstacleInterface
+	ObstacleRow       = status.ObstacleRow
+	ObstacleRoom      = status.ObstacleRoom
+	ObstacleRefused   = status.ObstacleRefused
+	ObstacleRemoved   = status.ObstacleRemoved
+	ObstacleLate      = status.ObstacleLate
+	ObstacleTime      = status.ObstacleTime
+	ObstacleFields    = status.ObstacleFields
+	ObstacleFree      = status.ObstacleFree
+	ObstacleBehind    = status.ObstacleBehind
+	ObstacleKeeps     = status.ObstacleKeeps
+	ObstacleTimer     = status.ObstacleTimer
+	ObstacleUnshared  = status.ObstacleUnshared
+	ObstacleExpire    = status.ObstacleExpire
+	ObstacleOther     = status.ObstacleOther
+)
