@@ -121,7 +121,7 @@ func jsonNames(t *testing.T, prefix string, of reflect.Type, within []reflect.Ty
 			lines = append(lines, jsonNames(t, prefix, f.Type, within)...)
 			continue
 		}
-		if !f.IsExported() { // JSON does not have it.
+		if !f.IsExported() || name == "-" { // JSON does not have it.
 			continue
 		}
 		if !regexp.MustCompile(`^[a-z][a-z0-9_]*$`).MatchString(name) {

@@ -33,6 +33,10 @@ func (n crowdedNode) Views(ctx context.Context) ([]node.View, error) {
 	return make([]node.View, len(n.pauses)), context.Cause(ctx)
 }
 
+func (n crowdedNode) ViewsOf(ctx context.Context, _ int, _ ...string) ([]node.View, error) {
+	return n.Views(ctx)
+}
+
 // A query of all members may outlast every timeout while it makes progress, but not without.
 func TestProgressExtendsTheLimits(t *testing.T) {
 	steady := make([]time.Duration, 40)

@@ -1,7 +1,9 @@
 package main
 
 import (
+	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -228,9 +230,16 @@ func TestMerge(t *testing.T) {
 	at := agentAt(t, answers{"POST /v1/clusters/lb-9:99/merge": `{"merged":"lb-9:99"}`})
 	wantResult(t, invoke(t, nil, "merge", "lb-9:99", "--http", at),
 		result{0, "this agent and lb-9:99 are in the same cluster: 'mapgossip members' lists its members\n", ""})
-	at = agentAt(t, newMux(fake.Node{}))
+	at = agentAt(t, newMux(unmergeable{}))
 	wantResult(t, invoke(t, nil, "merge", "lb-9", "--http", at),
-		result{1, "", "mapgossip: this agent does not merge clusters\n"})
+		result{1, "", "mapgossip: lb-9 does not answer\n"})
+}
+
+// unmergeable is a Node that reaches no seed.
+type unmergeable struct{ fake.Node }
+
+func (unmergeable) Merge(_ context.Context, seed string) error {
+	return errors.New(seed + " does not answer")
 }
 
 func TestRemove(t *testing.T) {
