@@ -16,7 +16,7 @@ func ViewOf(node string, view gossip.View, err error) status.View {
 		v.Error = err.Error()
 	}
 	for _, m := range view.Maps {
-		v.Maps = append(v.Maps, status.MapView{m.Name, m.Digest.String(), m.Entries, m.Tombstones, m.Pending})
+		v.Maps = append(v.Maps, status.MapView{Name: m.Name, Digest: m.Digest.String(), Entries: m.Entries, Tombstones: m.Tombstones, PendingApply: m.Pending})
 	}
 	for _, m := range view.Members {
 		v.Members = append(v.Members, status.MemberView(m))

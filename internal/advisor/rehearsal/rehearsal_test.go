@@ -380,9 +380,9 @@ func TestFindings(t *testing.T) {
 // TestEachCauseOnce checks that many missing interfaces of one map become one obstacle, which
 // counts all their connections.
 func TestEachCauseOnce(t *testing.T) {
-	all := []status.Obstacle{{"other", status.ObstacleInterface, 3, "wan0"}}
+	all := []status.Obstacle{{Map: "other", Kind: status.ObstacleInterface, Ends: 3, Text: "wan0"}}
 	for i := range 56 {
-		all = append(all, status.Obstacle{"flows", status.ObstacleInterface, 2, fmt.Sprint("index ", i)})
+		all = append(all, status.Obstacle{Map: "flows", Kind: status.ObstacleInterface, Ends: 2, Text: fmt.Sprint("index ", i)})
 	}
 	if got := foldNames(all); len(got) != 2 || got[0].Ends != 112 || !strings.HasPrefix(got[0].Text, "index 0; 55 more") || got[1].Text != "wan0" {
 		t.Errorf("%+v", got)
