@@ -6,12 +6,15 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/mapgossip/mapgossip/api/fake"
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // agentOn serves a fake agent at an endpoint.
@@ -102,5 +105,35 @@ func TestFeedStalls(t *testing.T) {
 	}
 	if _, err := rows.next(); err == nil || !strings.Contains(err.Error(), "no answer in time") {
 		t.Errorf("%v", err)
+	}
+}
+
+// TestDefaultPlaces: where commands look for an agent.
+func TestDefaultPlaces(t *testing.T) {
+	var got []string
+	for _, at := range (Client{}).places() {
+		got = append(got, at.String())
+	}
+	if want := []string{"127.0.0.1:7947", "unix:/run/mapgossip/http.sock"}; !slices.Equal(got, want) {
+		t.Errorf("%v, want %v", got, want)
+	}
+}
+
+// TestClientFit: a no of /fitz is an answer, and no error.
+func TestClientFit(t *testing.T) {
+	s := fake.Well()
+	s.Findings = status.Findings{finding.ProgramGone("flows")}
+	server := httptest.NewServer(newMux(fake.Node{State: s}, nil))
+	defer server.Close()
+	c := Client{At: []Endpoint{{"tcp", server.Listener.Addr().String()}}}
+	if a, err := c.Fit(t.Context(), nil, true); err != nil || a.Value.OK || len(a.Value.Reasons) != 1 {
+		t.Errorf("with the programs: %+v, %v", a.Value, err)
+	}
+	if a, err := c.Fit(t.Context(), []string{"flows"}, false); err != nil || !a.Value.OK {
+		t.Errorf("without the programs: %+v, %v", a.Value, err)
+	}
+	a, err := c.Status(t.Context())
+	if fit, _ := a.Value.Findings.Verdict(status.Unfit); err != nil || fit {
+		t.Errorf("the findings are %+v: %v", a.Value.Findings, err)
 	}
 }

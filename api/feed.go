@@ -35,7 +35,7 @@ type feed struct {
 func (c Client) follow(ctx context.Context, path string, stall time.Duration) (*feed, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	timer := time.AfterFunc(stall, func() { cancel(context.DeadlineExceeded) })
-	r, err := c.open(ctx, http.MethodGet, path, "")
+	r, err := c.send(ctx, http.MethodGet, path, http.NoBody)
 	if err != nil {
 		timer.Stop()
 		cancel(nil)

@@ -78,6 +78,8 @@ func (a *Answer[T]) isFromAgent() bool {
 		return value.Key != "" || has("key")
 	case *Status:
 		return has("node", "cluster")
+	case *Health:
+		return has("ok", "reasons")
 	case *Config:
 		return has("bind", "cluster")
 	case *Members, *Views, *Keys, *Copies:

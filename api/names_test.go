@@ -15,7 +15,6 @@ import (
 
 	"github.com/mapgossip/mapgossip/api/fake"
 	"github.com/mapgossip/mapgossip/internal/inspect"
-	"github.com/mapgossip/mapgossip/internal/overview"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/node/status"
 )
@@ -42,7 +41,7 @@ func TestNames(t *testing.T) {
 		value any
 	}{
 		{"/healthz, /readyz", Health{}},
-		{"/v1/status", overview.Status{}},
+		{"/v1/status", Status{}},
 		{"/v1/members", Members{}},
 		{"/v1/maps", Maps{}},
 		{"/v1/maps/NAME", Map{}},
@@ -128,7 +127,8 @@ func jsonNames(t *testing.T, prefix string, of reflect.Type, within []reflect.Ty
 			t.Errorf("%s.%s has the JSON name %q: want lower case and _", of, f.Name, name)
 		}
 		list := ""
-		if f.Type.Kind() == reflect.Slice && f.Type != reflect.TypeFor[json.RawMessage]() {
+		isSlice := f.Type.Kind() == reflect.Slice && f.Type != reflect.TypeFor[json.RawMessage]()
+		if isSlice || f.Type == reflect.TypeFor[status.Severity]() {
 			list = "[]"
 		}
 		lines = append(lines, prefix+name+list)

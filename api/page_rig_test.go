@@ -26,7 +26,6 @@ import (
 	"github.com/chromedp/chromedp"
 
 	"github.com/mapgossip/mapgossip/api/fake"
-	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/overview"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/node/status"
@@ -38,7 +37,7 @@ const screenshotsVariable = "MAPGOSSIP_SCREENSHOTS"
 // agentFake answers the requests of the page as an agent does. Its clock advances with
 // each status.
 type agentFake struct {
-	known  finding.List // known is on the board.
+	known  status.Findings // known is on the board.
 	status node.Status
 	views  []node.View
 	held   map[string][]node.Copy // by map/key; other keys are malformed
@@ -118,7 +117,7 @@ func (a *agentFake) handler() http.Handler {
 }
 
 // tell returns the next status. Its counters grow at varying speed.
-func (a *agentFake) tell() overview.Status {
+func (a *agentFake) tell() Status {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.ticks++
@@ -129,7 +128,8 @@ func (a *agentFake) tell() overview.Status {
 		c.Local += uint64(300*a.ticks + 40*(a.ticks%7) + 25*(a.ticks%3))
 		c.Applied += uint64(180*a.ticks + 30*(a.ticks%5))
 	}
-	return overview.Judge(s, fake.Now(), a.known)
+	s.Findings = a.known
+	return fake.Judged(s)
 }
 
 // metrics returns lags of mostly up to 4 ms, some up to 250 ms.

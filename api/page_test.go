@@ -14,10 +14,10 @@ import (
 
 	"github.com/mapgossip/mapgossip/api/fake"
 	"github.com/mapgossip/mapgossip/internal/finding"
-	"github.com/mapgossip/mapgossip/internal/overview"
 	"github.com/mapgossip/mapgossip/internal/phrase"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // TestPage opens the page of a cluster with every trouble: it must say what is wrong,
@@ -91,9 +91,9 @@ func TestPage(t *testing.T) {
 // advises checks that the page gives the same advice as 'mapgossip status', without the notices.
 func advises(p *tab, a *agentFake) {
 	p.t.Helper()
-	notices := finding.Notices(a.status)
-	advice := slices.DeleteFunc(finding.Advice(a.status, fake.Now()), func(line string) bool { return slices.Contains(notices, line) })
-	advice = finding.GroupAdvice(advice, a.status, overview.Judge(a.status, fake.Now(), nil).Findings)
+	s := fake.Judged(a.status)
+	advice := slices.DeleteFunc(s.Advice, func(line string) bool { return slices.Contains(s.Notices, line) })
+	advice = finding.GroupAdvice(advice, s)
 	for _, m := range a.status.Members {
 		for i := range advice {
 			if rest, is := strings.CutPrefix(advice[i], m.Node+" does not answer:"); is && m.State == "dead" {
@@ -155,7 +155,7 @@ func TestPageShowsFirstReadAsNotice(t *testing.T) {
 // A fault that changes no verdict must be visible although all members are in sync.
 func TestPageShowsPostedFault(t *testing.T) {
 	a := wellFake()
-	a.known = finding.List{finding.ProgramGone("flows")}
+	a.known = status.Findings{finding.ProgramGone("flows")}
 	origin, _ := serveFake(t, a, "127.0.0.1:0")
 	p := openTab(t, chromium(t), screens()[0], origin)
 	p.says("#todo li", "no program uses it any longer")

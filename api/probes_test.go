@@ -8,7 +8,9 @@ import (
 	"testing"
 
 	"github.com/mapgossip/mapgossip/api/fake"
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // TestProbes: other hosts get /metrics, /healthz, /readyz and /fitz under any name of this
@@ -53,7 +55,7 @@ func TestProbes(t *testing.T) {
 // TestProbesWithoutProgram: both listeners agree that a map has lost its program.
 func TestProbesWithoutProgram(t *testing.T) {
 	s := fake.Well()
-	s.Maps[0].ProgramGone = true
+	s.Findings = status.Findings{finding.ProgramGone("flows")}
 	server := NewServer(fake.Node{State: s}, nil, func() {}, Config{}, fake.Now, slog.New(slog.DiscardHandler))
 	for listener, handler := range map[string]http.Handler{"http": server.Handler, "metrics": server.probes.Handler} {
 		for path, want := range map[string]struct {

@@ -19,9 +19,8 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/access"
-	"github.com/mapgossip/mapgossip/internal/finding"
-	"github.com/mapgossip/mapgossip/internal/overview"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/status"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
@@ -95,7 +94,7 @@ type stage struct {
 	*nodetest.Rig
 	marks marks
 	hosts []*nodetest.Host
-	shown map[finding.Code]bool // shown has the codes of the findings that the visitor has seen.
+	shown map[status.Code]bool // shown has the codes of the findings that the visitor has seen.
 
 	mu  sync.Mutex
 	log strings.Builder
@@ -171,7 +170,7 @@ func (s *stage) visit(host string, h http.Handler, route access.Route) {
 		if path != "/v1/status" {
 			continue
 		}
-		var status overview.Status
+		var status Status
 		if err := json.Unmarshal(w.Body.Bytes(), &status); err != nil {
 			s.T.Fatal(err)
 		}
@@ -196,15 +195,15 @@ func (s *stage) wantLogged(text string) {
 }
 
 // declaredCodes returns the codes of all findings.
-func declaredCodes(t *testing.T) (codes []finding.Code) {
+func declaredCodes(t *testing.T) (codes []status.Code) {
 	source, err := os.ReadFile("../internal/finding/code.go")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, match := range regexp.MustCompile(`Code = "(.*?)"`).FindAllStringSubmatch(string(source), -1) {
-		codes = append(codes, finding.Code(match[1]))
+		codes = append(codes, status.Code(match[1]))
 	}
-	if !slices.Contains(codes, finding.CodeFirstRead) {
+	if !slices.Contains(codes, status.CodeFirstRead) {
 		t.Fatalf("code.go declares its codes in another form, so only these were found: %q", codes)
 	}
 	return codes
@@ -212,7 +211,7 @@ func declaredCodes(t *testing.T) (codes []finding.Code) {
 
 func TestPublicAnswersHaveNoContent(t *testing.T) {
 	t.Parallel()
-	shown := make(map[finding.Code]bool)
+	shown := make(map[status.Code]bool)
 	stories := publicStories()
 	for name, story := range stories {
 		t.Run(name, func(t *testing.T) {

@@ -14,6 +14,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // Unsaid compares the configuration with what the loaded BPF programs do, and describes what the
@@ -38,7 +39,7 @@ type auditor struct {
 	constants audit.Constants
 	// unshared describes what the programs need and the configuration omits, such as unreplicated
 	// maps. It is nil if unknown.
-	unshared atomic.Pointer[finding.List]
+	unshared atomic.Pointer[status.Findings]
 }
 
 func (au *auditor) Subscribe(on *feature.Hooks) {
@@ -49,7 +50,7 @@ func (au *auditor) Subscribe(on *feature.Hooks) {
 		return nil
 	})
 	on.Reloaded.Add(func(ctx context.Context) {
-		if au.unshared.Swap(new(finding.List)) != nil { // The new configuration may replicate a map that the audit has named.
+		if au.unshared.Swap(new(status.Findings)) != nil { // The new configuration may replicate a map that the audit has named.
 			ctx = context.WithoutCancel(ctx)
 			au.loop.Go(func() {
 				ctx, cancel := au.loop.WithTimeout(ctx, time.Minute)
@@ -62,7 +63,7 @@ func (au *auditor) Subscribe(on *feature.Hooks) {
 
 // findings returns what the latest audit says that the configuration omits, such as maps that no
 // member replicates. It does not block.
-func (au *auditor) findings() finding.List {
+func (au *auditor) findings() status.Findings {
 	if unshared := au.unshared.Load(); unshared != nil {
 		return slices.Clone(*unshared)
 	}
@@ -101,7 +102,7 @@ func (au *auditor) settled(b *feature.Map) bool {
 // The status can then name such fields even for an idle map, in which sampling the elements reveals
 // nothing. An agent that may not read programs relies on sampling alone.
 func (au *auditor) auditPrograms(ctx context.Context) {
-	missing := au.auditUnshared(ctx).OfKind(finding.MissingField).With(finding.Harmful)
+	missing := au.auditUnshared(ctx).OfCode(status.CodeMissingField).With(finding.Harmful)
 	_ = au.loop.Call(ctx, func() {
 		for b := range au.maps.withKernel() {
 			var fields []schema.Field
@@ -117,10 +118,10 @@ func (au *auditor) auditPrograms(ctx context.Context) {
 }
 
 // auditUnshared runs an audit, and notes for the status what the configuration lacks.
-func (au *auditor) auditUnshared(ctx context.Context) finding.List {
+func (au *auditor) auditUnshared(ctx context.Context) status.Findings {
 	for {
 		var setup audit.Setup
-		var was *finding.List
+		var was *status.Findings
 		err := au.loop.Call(ctx, func() {
 			setup = au.setup()
 			was = au.unshared.Load()
@@ -131,9 +132,10 @@ func (au *auditor) auditUnshared(ctx context.Context) finding.List {
 		r, _ := audit.Run(ctx, setup)
 		// Unreadable programs are not reported, because the agent drops the privilege to read them
 		// on purpose.
-		list := append(r.Findings, setup.ConfigFindings()...).Except(finding.Unreadable)
-		unshared := slices.DeleteFunc(slices.Clone(list), func(f finding.Finding) bool {
-			return f.Kind == finding.MissingField && f.Severity == finding.Harmful // The map's own status reports this finding.
+		list := append(r.Findings, setup.ConfigFindings()...)
+		list = slices.DeleteFunc(list, func(f status.Finding) bool { return f.Code == finding.CodeUnreadable })
+		unshared := slices.DeleteFunc(slices.Clone(list), func(f status.Finding) bool {
+			return f.Code == status.CodeMissingField && f.Severity == finding.Harmful // The map's own status reports this finding.
 		})
 		if au.unshared.CompareAndSwap(was, &unshared) { // If the swap fails, Reload may have changed the configuration.
 			return list

@@ -232,7 +232,7 @@ func TestTwoMapsOfOneNameInUse(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			fit, reasons := finding.Fit(s, []string{"flows"})
+			fit, reasons := finding.DemandFor([]string{"flows"}).MetBy(s)
 			return fit, strings.Join(reasons, "\n")
 		}
 		nodetest.Pass(5 * time.Second)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 var errSlowDetach = errors.New("the kernel is slow to detach them")
@@ -36,8 +37,8 @@ func (cp *capturer) unpin(board *finding.Board, deadline time.Time) (wait func()
 			}
 		}
 		if err != nil {
-			f := finding.Finding{Evidence: "pinned hooks may still slow down map updates on this host", Remedy: "remove the directories capture_* in --capture-pins"}
-			board.Set(finding.CodePinnedHooks.With(f), "directory", cp.pins, "error", err)
+			f := status.Finding{Code: status.CodePinnedHooks, Evidence: "pinned hooks may still slow down map updates on this host", Remedy: "remove the directories capture_* in --capture-pins"}
+			board.Set(f, "directory", cp.pins, "error", err)
 		}
 	}
 }

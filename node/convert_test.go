@@ -20,6 +20,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/node/status"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
@@ -443,7 +444,7 @@ func TestConvertRefusal(t *testing.T) {
 		if a.Map.Len() != 0 {
 			t.Errorf("%d entries were converted", a.Map.Len())
 		}
-		nodetest.WantVerdicts(t, a.Host, finding.Unhealthy|finding.NotReady|finding.Unfit|finding.OutOfSync, "'mapgossip load flows FILE'")
+		nodetest.WantVerdicts(t, a.Host, status.Unhealthy|status.NotReady|status.Unfit|status.OutOfSync, "'mapgossip load flows FILE'")
 		wrote(t, "added=1")(a.Put(t.Context(), "flows", "3", "tenant=3"))
 		a.Down(true)
 		a.Up()
@@ -535,7 +536,7 @@ func TestConvertNewHostWaits(t *testing.T) {
 			for began := time.Now(); time.Since(began) < d; nodetest.Pass(50 * time.Millisecond) {
 				for _, h := range hosts {
 					s, err := h.Status(t.Context())
-					if fit, _ := finding.Fit(s, []string{"flows"}); err != nil || (fit && h.column("tenant")[1] != 7) {
+					if fit, _ := finding.DemandFor([]string{"flows"}).MetBy(s); err != nil || (fit && h.column("tenant")[1] != 7) {
 						t.Fatalf("%s is fit without the entry (%v)", h.Config.Node, err)
 					}
 				}

@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
-	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/node/status"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
@@ -338,8 +338,8 @@ func TestLateCountsAreShown(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			found := slices.ContainsFunc(h.Findings(), func(f finding.Finding) bool {
-				return finding.CodeOf(f) == finding.CodeLateScans && strings.Contains(f.Evidence, "counts")
+			found := slices.ContainsFunc(h.Posted(), func(f status.Finding) bool {
+				return f.Code == status.CodeLateScans && strings.Contains(f.Evidence, "counts")
 			})
 			if late := s.Maps[0].Lateness; (late > 0) != isLate || found != hasFinding || !s.InSync {
 				t.Errorf("%s: lateness %v s, finding %t, in sync %t", when, late, found, s.InSync)

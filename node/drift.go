@@ -11,6 +11,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // hostDrift rewrites elements whose host-specific fields have become wrong. That happens when this
@@ -79,9 +80,9 @@ func (hd *hostDrift) followNames() {
 			b.moving = true
 			hd.disk.writeMeta()
 			if err := hostmap.Move(b.Kernel, named[b], b.State, hd.maps.namesAt, hd.loop.Step); err != nil {
-				f := finding.Finding{Map: b.Name, Evidence: "map " + b.Name + ": elements may have numbers that mean something else now",
+				f := status.Finding{Code: status.CodeRenumberingFailed, Map: b.Name, Evidence: "map " + b.Name + ": elements may have numbers that mean something else now",
 					Remedy: "check the interface indexes and table numbers in the map; the agent's log says why it could not rewrite them"}
-				hd.board.Report(finding.CodeRenumberingFailed.With(f), "error", err)
+				hd.board.Report(f, "error", err)
 			}
 		}
 		if moved || tables.Rows {

@@ -14,6 +14,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/node/status"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
@@ -147,7 +148,7 @@ func TestAnotherLayoutNamesLoad(t *testing.T) {
 				t.Fatalf("%d warnings name load, want %d", got, warnings)
 			}
 			if warnings > 0 {
-				wantFinding(t, h.Member, finding.CodeEntriesDropped, "has another layout")
+				wantFinding(t, h.Member, status.CodeEntriesDropped, "has another layout")
 			}
 		}
 		h.Up()
@@ -164,6 +165,6 @@ func TestAnotherLayoutNamesLoad(t *testing.T) {
 		if _, err := h.Load(t.Context(), "flows", strings.NewReader(line), node.LoadOptions{}); err != nil {
 			t.Fatal(err)
 		}
-		wantFinding(t, h.Member, finding.CodeEntriesDropped, "")
+		wantFinding(t, h.Member, status.CodeEntriesDropped, "")
 	})
 }

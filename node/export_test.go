@@ -5,7 +5,6 @@ import (
 
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/disk"
-	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
@@ -36,7 +35,6 @@ var ErrRemoved = errRemoved
 func (n *Node) Call(ctx context.Context, f func()) error { return n.loop.Call(ctx, f) }
 
 func (n *Node) Loop() *loop.Loop         { return n.loop }
-func (n *Node) Findings() finding.List   { return n.board.Current() }
 func (n *Node) Cluster() *gossip.Cluster { return n.cluster }
 func (n *Node) Replica() gossip.Replica  { return replica{rp: n.replicator} }
 

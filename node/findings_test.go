@@ -14,10 +14,9 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/api"
-	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/inspect"
-	"github.com/mapgossip/mapgossip/internal/overview"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/node/status"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
@@ -31,13 +30,13 @@ func get(n *nodetest.Member, path string) *httptest.ResponseRecorder {
 
 // wantFinding checks that /v1/status has one finding with the code, whose evidence has the text and
 // is once in the advice. If text is empty, there must be no such finding.
-func wantFinding(t *testing.T, n *nodetest.Member, code finding.Code, text string) {
+func wantFinding(t *testing.T, n *nodetest.Member, code status.Code, text string) {
 	t.Helper()
-	var s overview.Status
+	var s status.Status
 	if err := json.Unmarshal(get(n, "/v1/status").Body.Bytes(), &s); err != nil {
 		t.Fatal(err)
 	}
-	found := slices.DeleteFunc(s.Findings, func(f finding.Shown) bool { return f.Code != code })
+	found := slices.DeleteFunc(s.Findings, func(f status.Finding) bool { return f.Code != code })
 	if len(found) != min(len(text), 1) {
 		t.Fatalf("%s has %+v, want %s with %q", n.Name, found, code, text)
 	}
@@ -59,7 +58,7 @@ func TestReleasedKeysAreReported(t *testing.T) {
 				a.Write(t, 1, 1)
 				b.Write(t, 2, 2)
 				nodetest.Pass(15 * time.Second)
-				wantFinding(t, b.Member, finding.CodeKeysReleased, "")
+				wantFinding(t, b.Member, status.CodeKeysReleased, "")
 
 				b.Config.Maps = slices.Clone(b.Config.Maps)
 				b.Config.Maps[0].Direction = ""
@@ -71,13 +70,13 @@ func TestReleasedKeysAreReported(t *testing.T) {
 				}
 				nodetest.Pass(15 * time.Second)
 				a.WantContent(t, map[int]int{1: 1, 2: 2})
-				wantFinding(t, b.Member, finding.CodeKeysReleased, "added 1 key to the cluster")
+				wantFinding(t, b.Member, status.CodeKeysReleased, "added 1 key to the cluster")
 
 				b.Down(false)
 				b.Write(t, 3, 3)
 				b.Up()
 				nodetest.Pass(15 * time.Second)
-				wantFinding(t, b.Member, finding.CodeKeysReleased, "")
+				wantFinding(t, b.Member, status.CodeKeysReleased, "")
 			})
 		})
 	}
@@ -98,7 +97,7 @@ func TestSurvivorReportsDuplicateName(t *testing.T) {
 			t.Fatal("the second agent has not failed")
 		}
 		nodetest.Pass(time.Minute)
-		wantFinding(t, a.Member, finding.CodeDuplicateName, "has tried to join under this member's name n0")
+		wantFinding(t, a.Member, status.CodeDuplicateName, "has tried to join under this member's name n0")
 	})
 }
 
@@ -130,11 +129,11 @@ func TestAbsentMapHasItsCode(t *testing.T) {
 		h.Config.Maps = append(slices.Clone(h.Config.Maps), node.MapConfig{Name: "late", Target: "/sys/fs/bpf/late"})
 		h.Up()
 		nodetest.Pass(5 * time.Second)
-		var s overview.Status
+		var s status.Status
 		if err := json.Unmarshal(get(h.Member, "/v1/status").Body.Bytes(), &s); err != nil {
 			t.Fatal(err)
 		}
-		about := slices.DeleteFunc(s.Findings, func(f finding.Shown) bool { return f.Map != "late" })
+		about := slices.DeleteFunc(s.Findings, func(f status.Finding) bool { return f.Map != "late" })
 		if len(about) != 1 || about[0].Code != "map-absent" || !strings.Contains(about[0].Remedy, "nothing is at /sys/fs/bpf/late") {
 			t.Errorf("the findings about the map are %+v", about)
 		}

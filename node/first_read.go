@@ -14,14 +14,17 @@ import (
 // firstReads is the feature that ends the first read of each kernel map once the map is filled: it
 // reports what the read has done, and has the new keys stamped. See reconcile.FirstRead.
 type firstReads struct {
-	host   feature.Host
-	maps   *table
-	shared func(name string) bool // shared reports whether another living member has the map.
+	host    feature.Host
+	maps    *table
+	shared  func(name string) bool            // shared reports whether another living member has the map.
+	reports map[*feature.Map]status.FirstRead // reports has the latest report about each map.
 }
 
 func (f *firstReads) Subscribe(on *feature.Hooks) {
+	f.reports = make(map[*feature.Map]status.FirstRead)
+	on.Removed.Add(func(m *feature.Map) { delete(f.reports, m) })
 	// The report about a kernel map ends when a loader replaces that map.
-	on.Rebound.Add(func(m *feature.Map) { f.host.Board.Clear(finding.CodeFirstRead, m.Name) })
+	on.Rebound.Add(func(m *feature.Map) { f.host.Board.Clear(status.CodeFirstRead, m.Name) })
 	on.Maintain.Add(f.maintain)
 }
 
@@ -47,11 +50,13 @@ func (f *firstReads) reportGuesses(m *feature.Map, g reconcile.Guesses) {
 		return
 	}
 	r := status.FirstRead{At: time.Unix(0, m.State.FirstRead.Began()).UTC(), Guessed: g.Elements, GuessedExample: inspect.KeyText(m.Kernel, m.DeclaredKey(), g.Example)}
-	earlier := status.MapStatus{Name: m.Name, FirstRead: &r}
-	f.host.Board.Fill(&earlier)
-	whole := *earlier.FirstRead
+	whole := r
+	if len(f.host.Board.OfMap(m.Name).OfCode(status.CodeFirstRead)) > 0 {
+		whole = f.reports[m]
+	}
 	whole.Guessed = r.Guessed
 	whole.GuessedExample = r.GuessedExample
+	f.reports[m] = whole
 	f.host.Board.Extend(finding.FirstRead(m.Name, r), finding.FirstRead(m.Name, whole), "guessed", g.Elements, "guessed_key", r.GuessedExample)
 }
 
@@ -82,6 +87,7 @@ func (f *firstReads) report(m *feature.Map) {
 	}
 	r := status.FirstRead{At: time.Unix(0, m.State.FirstRead.Began()).UTC(), Replaced: o.Replaced, Deleted: o.Deleted, Added: o.Added,
 		Example: text(o.Lost, o.Replaced+o.Deleted), AddedExample: text(o.New, o.Added)}
+	f.reports[m] = r
 	f.host.Board.Report(finding.FirstRead(m.Name, r), "replaced", o.Replaced, "deleted", o.Deleted, "added", o.Added,
 		"lost_key", r.Example, "added_key", r.AddedExample)
 }

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
-	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/test/need"
@@ -247,7 +246,7 @@ func TestUnjoined(t *testing.T) {
 			t.Helper()
 			nodetest.Pass(5 * time.Second)
 			s, err := l.Status(t.Context())
-			advice := finding.Advice(s, time.Now())
+			advice := s.Advice
 			if got := slices.ContainsFunc(advice, func(line string) bool { return strings.Contains(line, "'join'") }); err != nil || got != want {
 				t.Fatalf("%s: %q, %v", s.Node, advice, err)
 			}

@@ -8,12 +8,12 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip"
-	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/phrase"
 	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // health says what is wrong with a map: for the status, the log and the other members. Only the
@@ -88,18 +88,18 @@ func (h *health) fault(b *binding) error {
 
 // readiness returns which verdicts, such as ready or in sync, fail because a map has a problem, or
 // has not had its first scan. The result 0 fails none.
-func (h *health) readiness(b *binding) finding.Severity {
+func (h *health) readiness(b *binding) status.Severity {
 	switch {
 	case b.Stage == feature.Waiting && errors.Is(b.gone, mapwatch.ErrNotFound): // there is nothing to fill
 		return 0
 	case h.entryProblem(b) == nil && h.expireProblem(&b.Map) != "": // the map lacks no entry
 		return 0
 	case h.onlyFull(b) && !h.cluster.Replaceable(b.Name): // a full host serves more connections than no host
-		return finding.Unfit | finding.OutOfSync
+		return status.Unfit | status.OutOfSync
 	case h.onlyEntriesWait(b):
-		return finding.NotReady
+		return status.NotReady
 	}
-	return finding.NotReady | finding.BlocksRollout
+	return status.NotReady | status.BlocksRollout
 }
 
 // onlyFull reports whether the map is in service, and its only problem is that the kernel map is full.

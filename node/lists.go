@@ -7,6 +7,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // listWarnings is the feature that warns when a map such as a blocklist loses most of its entries,
@@ -15,17 +16,19 @@ type listWarnings struct {
 	board  *finding.Board
 	self   string
 	modeOf func(*feature.Map) mapwatch.Mode
-	maps   map[*feature.Map]loads
+	maps   map[*feature.Map]listHistory
 }
 
-// loads is what operators have loaded into one map.
-type loads struct {
-	loaded       bool   // An operator loads lists into the map, so the advice to do that is left out.
-	loadsRefused uint64 // A good load clears the finding, although it may be that of another list.
+// listHistory is what operators and programs have lately done to one map.
+type listHistory struct {
+	loaded       bool      // An operator loads lists into the map, so the advice to do that is left out.
+	loadsRefused uint64    // A good load clears the finding, although it may be that of another list.
+	refusedAt    time.Time // refusedAt is when the agent last refused a load.
+	purged       int       // purged counts the entries that the last purge has deleted.
 }
 
 func (f *listWarnings) Subscribe(on *feature.Hooks) {
-	f.maps = make(map[*feature.Map]loads)
+	f.maps = make(map[*feature.Map]listHistory)
 	on.Removed.Add(func(b *feature.Map) { delete(f.maps, b) })
 	on.Maintain.Add(f.maintain)
 }
@@ -34,6 +37,9 @@ func (f *listWarnings) maintain(_ context.Context, b *feature.Map, now int64) {
 	f.checkRenewals(b)
 	deleted := b.State.List.TakePurge(now)
 	if deleted > 0 {
+		l := f.maps[b]
+		l.purged = deleted
+		f.maps[b] = l
 		f.board.Report(finding.Purged(b.Name, f.self, deleted))
 	}
 }
@@ -47,7 +53,7 @@ func (f *listWarnings) checkRenewals(b *feature.Map) {
 	if !f.maps[b].loaded && b.State.List.MissesRenewals(mode == mapwatch.ModeFexit) {
 		f.board.Set(finding.MissedRenewals(b.Name), "capture", mode)
 	} else {
-		f.board.Clear(finding.CodeMissedRenewals, b.Name)
+		f.board.Clear(status.CodeMissedRenewals, b.Name)
 	}
 }
 
@@ -56,12 +62,13 @@ func (f *listWarnings) noteLoad(b *feature.Map, now time.Time, refused bool) {
 	l := f.maps[b]
 	if refused {
 		l.loadsRefused++
+		l.refusedAt = now
 		f.board.Set(finding.LoadRefused(b.Name, now))
 	} else {
 		l.loaded = true
-		f.board.Clear(finding.CodeLoadRefused, b.Name)
-		f.board.Clear(finding.CodeEntriesDropped, b.Name)
-		f.board.Clear(finding.CodeMissedRenewals, b.Name)
+		f.board.Clear(status.CodeLoadRefused, b.Name)
+		f.board.Clear(status.CodeEntriesDropped, b.Name)
+		f.board.Clear(status.CodeMissedRenewals, b.Name)
 	}
 	f.maps[b] = l
 }

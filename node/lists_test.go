@@ -8,7 +8,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
@@ -40,7 +39,7 @@ func (h *listHost) logs(text string) int {
 func (h *listHost) wantWarning(t *testing.T, text string, want int) {
 	t.Helper()
 	s, err := h.Status(t.Context())
-	advice := strings.Join(finding.Advice(s, time.Now()), "\n")
+	advice := strings.Join(s.Advice, "\n")
 	if err != nil || !s.Healthy || strings.Count(advice, text) != want || h.logs(text) != want {
 		t.Errorf("%s: want %q %d times; logged %d times, advice %q, unhealthy %q (%v)", s.Node, text, want, h.logs(text), advice, s.Unhealthy, err)
 	}

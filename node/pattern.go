@@ -13,12 +13,12 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
-	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/node/profile"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // A pattern takes maps with state that hosts share, and leaves out the rest: see leaveOut. What
@@ -377,7 +377,7 @@ func (bd *binder) examineBound(b *binding) {
 	b.frozen = err == nil && (d.Frozen || d.ReadOnly != "")
 	if err == nil && d.Globals && !b.HasLocalFields() && !option.IsVouchedFor(b.Parsed) {
 		bd.log.Warn("map has the global variables of a program: one host's writes replace the variables on all other hosts; give each host's own variables the field kind local, or add 'value: same' to the fields if there are none", "map", c.Name, "target", c.Target,
-			"code", string(finding.CodeMissingField))
+			"code", string(status.CodeMissingField))
 	}
 }
 

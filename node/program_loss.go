@@ -4,6 +4,7 @@ import (
 	"maps"
 
 	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // programLoss notices that a kernel map had a program and has none now, which makes the host unfit.
@@ -56,7 +57,7 @@ func (pl *programLoss) show(b *binding) {
 	if pl.isLost(b) {
 		pl.board.Set(finding.ProgramGone(b.Name))
 	} else {
-		pl.board.Clear(finding.CodeProgramGone, b.Name)
+		pl.board.Clear(status.CodeProgramGone, b.Name)
 	}
 }
 

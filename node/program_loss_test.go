@@ -15,6 +15,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/node/status"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
@@ -86,7 +87,7 @@ func wantProgram(t *testing.T, h *nodetest.Host, wantFit bool) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if fit, reasons := finding.Fit(s, nil); fit != wantFit || !s.InSync {
+	if fit, reasons := finding.DemandFor(nil).MetBy(s); fit != wantFit || !s.InSync {
 		t.Fatalf("fit: %t, because %q; in sync: %t", fit, reasons, s.InSync)
 	}
 	ofMap := "/fitz?map=" + s.Maps[0].Name
@@ -103,7 +104,7 @@ func wantProgram(t *testing.T, h *nodetest.Host, wantFit bool) {
 	if wantFit {
 		evidence, gauge = "", 0
 	}
-	wantFinding(t, h.Member, finding.CodeProgramGone, evidence)
+	wantFinding(t, h.Member, status.CodeProgramGone, evidence)
 	if want := fmt.Sprintf("mapgossip_map_program_gone{map=%q} %d", s.Maps[0].Name, gauge); !strings.Contains(get(h.Member, "/metrics").Body.String(), want) {
 		t.Errorf("the metrics lack %s", want)
 	}
@@ -278,7 +279,7 @@ func TestLostProgramBecomesStale(t *testing.T) {
 			}
 		}
 		nodetest.WantFit(t, h, "uses another kernel map")
-		wantFinding(t, h.Member, finding.CodeProgramGone, "")
+		wantFinding(t, h.Member, status.CodeProgramGone, "")
 	})
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/phrase"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 const (
@@ -196,9 +197,9 @@ func (pr *progress) updateMap(b *binding, wall int64, waits, crowded bool) {
 			stable = min(stable, has)
 			continue
 		}
-		f := finding.Finding{Map: b.Name, Member: member, Remedy: "empty its map before its agent starts, or deleted entries can come back",
+		f := status.Finding{Code: status.CodeTombstonesDropped, Map: b.Name, Member: member, Remedy: "empty its map before its agent starts, or deleted entries can come back",
 			Evidence: "map " + b.Name + ": too many tombstones to wait for a member that stopped without state (" + member + ")"}
-		pr.board.Report(finding.CodeTombstonesDropped.With(f))
+		pr.board.Report(f)
 		p.Release(member, wall)
 	}
 	floor := min(stable, reported-int64(age))
@@ -276,10 +277,10 @@ func (pr *progress) warnOfForgotten(b *binding, r crdt.Report) {
 	}
 	if has := r.Has(pr.self); has > 0 && has < min(r.Floor, pr.clock.wall(pr.clock.openedAt)) {
 		b.forgotten = true
-		f := finding.Finding{Map: b.Name, Remedy: "check the map, and keep the state directory as long as the map",
+		f := status.Finding{Code: status.CodeForgottenDeletes, Map: b.Name, Remedy: "check the map, and keep the state directory as long as the map",
 			Evidence: "map " + b.Name + ": this agent has returned without state, and the other members have forgotten the deletes of its absence, " +
 				"so deleted entries can come back, or this host's new ones be lost"}
-		pr.board.Report(finding.CodeForgottenDeletes.With(f), "absent_since", time.Unix(0, has).UTC())
+		pr.board.Report(f, "absent_since", time.Unix(0, has).UTC())
 	}
 }
 

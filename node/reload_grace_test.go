@@ -154,13 +154,13 @@ func TestReloadIsNotFitEarly(t *testing.T) {
 		b := hosts[1]
 		probeFor(10*time.Second, func() {
 			s, err := b.Status(t.Context())
-			fit, _ := finding.Fit(s, nil)
-			fitForMap, _ := finding.Fit(s, []string{"other"})
+			fit, _ := finding.DemandFor(nil).MetBy(s)
+			fitForMap, _ := finding.DemandFor([]string{"other"}).MetBy(s)
 			goesOn, _ := b.ReadyForRollout(t.Context())
 			if filled, _ := b.Cluster().Filled("other"); err != nil || !filled && (fit || fitForMap || goesOn || s.InSync) {
 				t.Fatalf("%v: fit %t, fit for the map %t, roll-out %t, in sync %t", err, fit, fitForMap, goesOn, s.InSync)
 			}
-			if fit, why := finding.Fit(s, []string{"flows"}); !fit {
+			if fit, why := finding.DemandFor([]string{"flows"}).MetBy(s); !fit {
 				t.Fatalf("not fit for the map that stays: %q", why)
 			}
 		})

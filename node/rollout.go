@@ -11,6 +11,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/phrase"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // ReadyForRollout reports whether a roll-out that has started this agent may go on to the next
@@ -21,7 +22,7 @@ import (
 // A roll-out also waits while the configuration has dropped a map of the earlier run, and has a new
 // target that no member has found.
 func (n *Node) ReadyForRollout(ctx context.Context) (bool, []string) {
-	return finding.Of(n.facts(ctx)).Verdict(finding.BlocksRollout)
+	return finding.Of(n.facts(ctx)).Verdict(status.BlocksRollout)
 }
 
 // rolloutHold stops a roll-out at its first host if the new configuration seems to misspell a

@@ -130,7 +130,7 @@ func TestMisspelledTargetHoldsRollout(t *testing.T) {
 					t.Fatalf("the roll-out of %s goes on after %d further restarts", misspelled, restarts)
 				}
 			}
-			if s, err := b.Status(t.Context()); err != nil || !strings.Contains(strings.Join(finding.Advice(s, time.Now()), "\n"), finding.RolloutRemedy) {
+			if s, err := b.Status(t.Context()); err != nil || !strings.Contains(strings.Join(s.Advice, "\n"), finding.RolloutRemedy) {
 				t.Errorf("the status does not say how to go on: %v", err)
 			}
 			a.RemoveKeys(t, 0, 1)

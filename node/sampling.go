@@ -8,13 +8,13 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/internal/advisor"
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
-	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/host"
 	"github.com/mapgossip/mapgossip/internal/scan"
 	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/node/reconcile"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // sampling is the feature that notices what the configuration does not declare: host-specific
@@ -64,12 +64,12 @@ func (s *sampling) judge(_ context.Context, b *feature.Map, _ int64) {
 	}
 	advice, isNew := s.monitor(b).Tick(b.MapConfig, b.Shape, func() *advisor.Sampler { return s.newSampler(b) })
 	if isNew {
-		s.log.Warn(advice.String(), "map", b.Name, "code", string(finding.CodeOf(advice)))
+		s.log.Warn(advice.String(), "map", b.Name, "code", string(advice.Code))
 	}
 }
 
 // revise returns the findings of an audit together with the advice for the purposes of the maps.
-func (s *sampling) revise(list finding.List, maps []*feature.Map) finding.List {
+func (s *sampling) revise(list status.Findings, maps []*feature.Map) status.Findings {
 	for _, b := range maps {
 		list = s.monitor(b).Revise(list, b.MapConfig, b.Shape)
 	}
@@ -150,5 +150,5 @@ func (s *sampling) decide(b *feature.Map, missing []schema.Field) {
 
 func (s *sampling) warn(b *feature.Map) {
 	s.log.Warn("some bytes of a map seem to be valid on this host only", "map", b.Name, "fields", s.missing(b), "todo", "mapgossip suggest "+b.Target,
-		"code", string(finding.CodeMissingField))
+		"code", string(status.CodeMissingField))
 }

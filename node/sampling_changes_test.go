@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
-	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/node"
@@ -52,7 +51,7 @@ func adviceOn(t *testing.T, h *nodetest.FieldHost) []string {
 	if err != nil || !s.Ready || !s.Healthy {
 		t.Fatalf("ready %v, healthy %v, %v", s.Ready, s.Healthy, err)
 	}
-	return slices.DeleteFunc(finding.Advice(s, time.Now()), func(line string) bool { return !strings.Contains(line, "value[8:") })
+	return slices.DeleteFunc(s.Advice, func(line string) bool { return !strings.Contains(line, "value[8:") })
 }
 
 const counterChoice = "write 'value[8:16]: count up' for the cluster's sum, as a quota needs, or 'value[8:16]: local'"

@@ -7,9 +7,9 @@ import (
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/internal/advisor"
-	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/node/status"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
@@ -51,7 +51,7 @@ func TestNeedsFields(t *testing.T) {
 					t.Errorf("it seems to need %q, want %q", s.NeedsFields, c.want)
 				}
 				if c.want != "" {
-					wantFinding(t, h.Member, finding.CodeMissingField, c.want)
+					wantFinding(t, h.Member, status.CodeMissingField, c.want)
 				}
 				h.Reconfigure(t, func(config *node.Config) { config.Maps[0].Fields = nodetest.ConntrackFields })
 				if s := h.MapStatus(t); s.NeedsFields != "" {

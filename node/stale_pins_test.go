@@ -7,8 +7,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/node/status"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
@@ -19,13 +19,13 @@ func TestStalePin(t *testing.T) {
 		p, _ := busyPair(t, nil)
 		p.B.Kernel.Unload(nodetest.Pin)
 		nodetest.Pass(20 * time.Second)
-		nodetest.WantVerdicts(t, p.B, finding.Unfit, "no program uses it any longer")
+		nodetest.WantVerdicts(t, p.B, status.Unfit, "no program uses it any longer")
 		larger := p.B.Map.Shape()
 		larger.Target, larger.MaxEntries = "id:2", 2*larger.MaxEntries
 		p.B.Kernel.AddMap(larger)
 		p.WantSync(t, false, "n1", "stale copy of map flows")
-		nodetest.WantVerdicts(t, p.B, finding.Unfit|finding.OutOfSync, "no program uses "+nodetest.Pin)
-		nodetest.WantVerdicts(t, p.A, finding.OutOfSync, "on n1, pin")
+		nodetest.WantVerdicts(t, p.B, status.Unfit|status.OutOfSync, "no program uses "+nodetest.Pin)
+		nodetest.WantVerdicts(t, p.A, status.OutOfSync, "on n1, pin")
 		for _, r := range []node.Rehearsal{p.A.RehearseOne(t, "n1"), p.B.RehearseOne(t, "n0")} {
 			if r.OK || !strings.Contains(fmt.Sprint(r.Obstacles), " pin") {
 				t.Errorf("the rehearsal says %+v", r)

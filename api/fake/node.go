@@ -12,7 +12,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node"
 )
@@ -37,12 +36,9 @@ func (f Node) Remove(_ context.Context, member string) error {
 	}
 	return f.Err
 }
-func (f Node) Status(context.Context) (node.Status, error) { return f.State, f.Err }
+func (f Node) Status(context.Context) (node.Status, error) { return Judged(f.State), f.Err }
 func (f Node) Sync(context.Context) error                  { return f.Err }
 func (f Node) Observe(context.Context) node.Observation    { return node.Observation{Now: Now()} }
-
-// Board returns nil, because the Node has no findings besides those of State.
-func (f Node) Board() *finding.Board { return nil }
 
 // ReadyForRollout answers as Ready, but also says no while State has a RolloutHold.
 func (f Node) ReadyForRollout(ctx context.Context) (bool, []string) {
@@ -54,7 +50,7 @@ func (f Node) ReadyForRollout(ctx context.Context) (bool, []string) {
 
 // StatusWithin returns State as if its evidence had at most that age.
 func (f Node) StatusWithin(_ context.Context, age time.Duration) (node.Status, error) {
-	s := f.State
+	s := Judged(f.State)
 	s.Within = age.Seconds()
 	return s, f.Err
 }
@@ -217,6 +213,7 @@ func Sick() node.Status {
 	now := Now()
 	return node.Status{
 		Node: "lb-1", Cluster: "edge", Version: "v0.1.0", Started: now.Add(-(3*time.Hour + 2*time.Minute + 10*time.Second)),
+		Address: "192.0.2.1:7946", AddressFrom: "--advertise",
 		Capture: "scan", CaptureReason: "attach fexit: operation not permitted: this host refuses trampolines",
 		NotReady:  []string{"map acl: 2 entries are not in the kernel map: map is full"},
 		Unhealthy: []string{"2 members have the node ID lb-9", "map acl: 2 entries are not in the kernel map: map is full"},
@@ -233,10 +230,10 @@ func Sick() node.Status {
 				WhyNot: []string{"is alone with map flow (did you mean flows?)", "lacks acl"}, Differ: []string{}, Room: []node.Room{}},
 		},
 		Maps: []node.MapStatus{
-			{Name: "flows", Members: 4, MembersAlive: 5, Target: "/sys/fs/bpf/flows", ID: 42, Type: "hash", KeyBytes: 16, ValueBytes: 32, MaxEntries: 65536, Capture: "scan", Direction: "both", Events: "all",
+			{Name: "flows", Members: 4, MembersAlive: 5, Expected: 5, Target: "/sys/fs/bpf/flows", ID: 42, Type: "hash", KeyBytes: 16, ValueBytes: 32, MaxEntries: 65536, Capture: "scan", Direction: "both", Events: "all",
 				Entries: 10000, Tombstones: 12, HeldBackBy: "lb-5", Digest: "00112233445566778899aabbccddeeff", Bound: true, LastScan: now.Add(-900 * time.Millisecond), NoticeDelay: 0.012, PointerDelay: 1,
 				Counters: node.Counters{Captured: 11, Own: 12, Failed: 13, Dropped: 14, Missed: 15, MissedFound: 15}},
-			{Name: "acl", Members: 1, MembersAlive: 5, Similar: "acls", Target: "name:acl", ID: 43, Type: "hash", KeyBytes: 4, ValueBytes: 1, MaxEntries: 8, Capture: "scan", Direction: "receive", Events: "update",
+			{Name: "acl", Members: 1, MembersAlive: 5, Expected: 5, Similar: "acls", Target: "name:acl", ID: 43, Type: "hash", KeyBytes: 4, ValueBytes: 1, MaxEntries: 8, Capture: "scan", Direction: "receive", Events: "update",
 				Entries: 10, Digest: "ffeeddccbbaa99887766554433221100", PendingApply: 2, Bound: true, Error: "2 entries are not in the kernel map: map is full", LastScan: now.Add(-2 * time.Second), Unsettled: 3},
 		},
 	}
@@ -249,7 +246,7 @@ func Well() node.Status {
 	s.Ready, s.Healthy, s.InSync = true, true, true
 	s.Members, s.Maps = s.Members[:2], s.Maps[:1]
 	s.Members[0].InSync, s.Members[0].WhyNot, s.Members[0].Missing = true, nil, nil
-	s.Maps[0].Members, s.Maps[0].MembersAlive = 2, 2
+	s.Maps[0].Members, s.Maps[0].MembersAlive, s.Maps[0].Expected = 2, 2, 2
 	s.Maps[0].Capture = "fexit"
 	return s
 }

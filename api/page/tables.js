@@ -35,12 +35,12 @@ export function showMaps(maps, members, now) {
 // downWith returns the members that are down and should have a map. The agent counts only living members, and
 // knows of the others only which maps they last reported. One that reported none counts for a map that is for all members.
 function downWith(map, members) {
-  const isForAll = !map.members_expected || map.members_expected === map.members_alive;
+  const isForAll = map.members_expected === map.members_alive;
   return members.filter(m => isDown(m) && (m.room?.length ? m.room.some(r => r.map === map.name) : isForAll));
 }
 
 function holders(map, members) {
-  const expected = (map.members_expected || map.members_alive) + downWith(map, members).length;
+  const expected = map.members_expected + downWith(map, members).length;
   return {text: `${map.members} of ${expected}`, tone: map.members < expected ? 'number bad' : 'number', title: map.similar ? `no other member has a map of this name: did you mean ${map.similar}?` : ''};
 }
 

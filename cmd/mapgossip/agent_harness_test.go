@@ -65,7 +65,7 @@ func (p *process) status(t *testing.T) (s node.Status, err error) {
 	t.Helper()
 	p.WantRunning(t)
 	a, err := p.ask().Status(t.Context())
-	return a.Value.Status, err
+	return a.Value, err
 }
 
 // wantStatus waits until holds accepts the status of the agent.

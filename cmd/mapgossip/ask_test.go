@@ -82,7 +82,7 @@ func TestAskFaults(t *testing.T) {
 		{nobody, "no agent answers (ADDR: connection refused): " + hint},
 		{"unix:/nonexistent/s", "no agent answers (ADDR: no such file or directory): " + hint},
 		{text(200, "<html>"), "the program at ADDR is no mapgossip agent: pass an agent's address with --http"},
-		{text(404, `{"error":"no such path"}`), "the agent at ADDR does not serve /debug/maps: no such path: is it older than this program? Restart it then"},
+		{text(404, `{"error":"no such path"}`), "no such path"},
 		{text(502, `[]`), "the agent at ADDR answered 502 Bad Gateway"},
 		{text(200, `{"maps":7}`), "read answer of agent at ADDR: json: cannot unmarshal number into Go struct field Maps.maps of type []status.MapStatus: is it of another version?"},
 		{agentAt(t, newMux(fake.Node{Err: node.ErrStopped})), "node has stopped"},

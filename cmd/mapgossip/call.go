@@ -17,6 +17,7 @@ import (
 	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/internal/config"
 	"github.com/mapgossip/mapgossip/internal/phrase"
+	"github.com/mapgossip/mapgossip/node"
 )
 
 // call is one run of a command: its flags, with the environment behind them, and where
@@ -179,7 +180,7 @@ func showRows[T any](ctx context.Context, c *call, t *types, w io.Writer, answer
 		if err != nil {
 			return err
 		}
-		if !t.wants(&a.Value) {
+		if e, isEntry := any(&a.Value).(*node.Entry); isEntry && !t.wantsValue(e) {
 			continue
 		}
 		n.Add(1)

@@ -15,7 +15,7 @@ func TestDiffAll(t *testing.T) {
 	self, alive := node.Member{Node: "lb-1", Self: true, State: "alive"}, func(name string) node.Member { return node.Member{Node: name, State: "alive"} }
 	cluster := func(members ...node.Member) string {
 		return agentAt(t, answers{
-			"GET /v1/status":     text(t, api.Status{Status: node.Status{Members: members, Maps: []node.MapStatus{{Name: "flows"}, {Name: "acl"}}}}),
+			"GET /v1/status":     text(t, api.Status{Members: members, Maps: []node.MapStatus{{Name: "flows"}, {Name: "acl"}}}),
 			"GET /v1/maps/flows": text(t, api.Map{}),
 			"GET /v1/convergence?rows=0": text(t, api.Views{Members: []node.View{{Node: "lb-1", Self: true, Maps: both},
 				{Node: "equal", Maps: append(both, node.MapView{Name: "nat"})}, {Node: "behind", Maps: both}, {Node: "subset", Maps: both[:1]}, {Node: "mapless", Maps: both[:1]},

@@ -1,13 +1,17 @@
 package main
 
 import (
+	"cmp"
 	"encoding/hex"
+	"io"
 	"net/http"
 	"strings"
 	"testing"
 
 	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/api/fake"
+	"github.com/mapgossip/mapgossip/internal/keytext"
+	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node"
 )
@@ -22,25 +26,31 @@ func natMap() api.Map {
 
 // TestDumpFiltersValues: terms about the value and about the key combine, in tables and in JSON.
 func TestDumpFiltersValues(t *testing.T) {
-	rows := ""
-	for _, e := range []node.Entry{
+	entries := []node.Entry{
 		{Node: "host-a", Key: "000101bb", Value: "4e2a0050"}, // 1, 443: 20010, 80
 		{Node: "host-b", Key: "00020016", Value: "4e2a01bb"}, // 2, 22: 20010, 443
 		{Node: "host-c", Key: "000301bb", Value: "4e2b0050"}, // 3, 443: 20011, 80
 		{Node: "host-d", Key: "000401bb", Deleted: true},
-	} {
-		e.Time = fake.Now()
-		rows += text(t, e)
 	}
 	typed, untyped := natMap(), natMap()
 	untyped.KeyLayout, untyped.ValueLayout = nil, nil
 	maps := answers{"GET /v1/maps/nat": text(t, typed), "GET /v1/maps/raw": text(t, untyped)}
 	at := agentAt(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if strings.HasSuffix(r.URL.Path, "/entries") {
-			_, _ = w.Write([]byte(rows))
+		if !strings.HasSuffix(r.URL.Path, "/entries") {
+			maps.ServeHTTP(w, r)
 			return
 		}
-		maps.ServeHTTP(w, r)
+		// The agent filters by the key, and the command by the value.
+		keys, err := keytext.Parse(cmp.Or(r.URL.Query().Get("key"), "0x00000000/0x00000000"), mapwatch.Shape{KeyBytes: 4}, layout.Layout{})
+		if err != nil {
+			t.Error(err)
+		}
+		for _, e := range entries {
+			e.Time = fake.Now()
+			if key, _ := hex.DecodeString(e.Key); keys.Match(key) {
+				_, _ = io.WriteString(w, text(t, e))
+			}
+		}
 	}))
 	for args, want := range map[string]string{
 		"nat public_port=20010":                        "ab",
@@ -93,6 +103,6 @@ func FuzzDumpFilter(f *testing.F) {
 		if err := of.readFilter(t.Context(), []string{filter}); err == nil && !of.filters() {
 			t.Errorf("%q is accepted, and filters nothing", filter)
 		}
-		of.wants(&node.Entry{Key: "00000000", Value: hex.EncodeToString([]byte(filter))})
+		of.wantsValue(&node.Entry{Key: "00000000", Value: hex.EncodeToString([]byte(filter))})
 	})
 }

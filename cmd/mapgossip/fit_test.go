@@ -10,7 +10,9 @@ import (
 	"testing"
 
 	"github.com/mapgossip/mapgossip/api/fake"
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // TestStatusSelf: the exit code says whether this host could carry the traffic of another one,
@@ -42,7 +44,7 @@ func TestStatusSelf(t *testing.T) {
 		"its map has another name": {change: func(s *node.Status) {
 			s.Maps[0].Similar = "flow"
 			s.Members[0].Alone, s.Members[0].WhyNot = []string{"flows"}, []string{"is alone with map flows (did you mean flow?)"}
-		}, why: "this host is alone with map flows (did you mean flow?)"},
+		}, why: "map flows: only this host has it (did you mean flow?)"},
 		"another member lacks entries": {change: func(s *node.Status) {
 			s.InSync, s.Members[1].InSync, s.Members[1].Missing = false, false, []node.Missing{{Map: "flows", Waiting: 3}}
 		}},
@@ -53,16 +55,16 @@ func TestStatusSelf(t *testing.T) {
 			for i := range s.Members[1:] {
 				s.Members[i+1].InSync, s.Members[i+1].Differ = false, []string{"flows"}
 			}
-		}, why: "this host differs from all living members in flows"},
+		}, why: "map flows: this host differs from all living members"},
 		"it is not ready": {change: func(s *node.Status) {
 			s.Ready, s.NotReady = false, []string{"no full exchange with any member yet"}
 		}, why: "no full exchange with any member yet"},
 		"its kernel map lacks entries": {change: self(func(m *node.Member) {
 			m.Missing, m.WhyNot = []node.Missing{{Map: "flows", Waiting: 3}}, []string{"lacks 3 of the entries in map flows"}
-		}), why: "this host lacks 3 of the entries in map flows"},
+		}), why: "map flows: this host lacks 3 of the entries"},
 		"it has no such map": {change: self(func(m *node.Member) {
 			m.Lacks, m.WhyNot = []string{"flows"}, []string{"lacks flows"}
-		}), why: "this host lacks flows"},
+		}), why: "map flows: missing on this host"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := fake.Well()
@@ -95,16 +97,17 @@ func TestStatusSelf(t *testing.T) {
 }
 
 // TestStatusSelfWithoutProgram: a lost program counts unless the check names maps, and --program
-// overrides that. An agent of release 0.8.0 reports the loss only as a finding.
+// overrides that. An agent of release 0.8.0 does not say which verdicts a finding fails.
 func TestStatusSelfWithoutProgram(t *testing.T) {
 	s := fake.Well()
-	s.Maps[0].ProgramGone = true
+	s.Findings = status.Findings{finding.ProgramGone("flows")}
 	current := newMux(fake.Node{State: s})
 	older := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		answer := httptest.NewRecorder()
 		current.ServeHTTP(answer, r)
 		maps.Copy(w.Header(), answer.Header())
-		_, _ = io.WriteString(w, strings.ReplaceAll(answer.Body.String(), `"program_gone"`, `"unknown_name"`))
+		w.WriteHeader(answer.Code)
+		_, _ = io.WriteString(w, strings.ReplaceAll(answer.Body.String(), `"fails"`, `"unknown_name"`))
 	})
 	for release, agent := range map[string]http.Handler{"this": current, "0.8.0": older} {
 		at := agentAt(t, agent)

@@ -14,7 +14,7 @@ import (
 )
 
 // TestKeysTyped: get, dump and diff take a key in the forms that people type, in one argument or in
-// several. They show all keys that match it, also if the agent, of an earlier version, sends others.
+// several. They ask the agent for the keys that match it.
 func TestKeysTyped(t *testing.T) {
 	port := layout.Layout{Kind: layout.Int, Type: "__be16", Bytes: 2, Reversed: true}
 	by := layout.Layout{Kind: layout.Struct, Type: "struct pair", Bytes: 4, Fields: []layout.Field{{Name: "sport", Layout: port}, {Name: "dport", Offset: 16, Layout: port}}}
@@ -43,10 +43,16 @@ func TestKeysTyped(t *testing.T) {
 		}
 		return all
 	}
-	for _, key := range []string{"0x000001bb/0x0000ffff", "0x00000016/0x0000ffff", "0x00000007/0x0000ffff", "0x005001bb"} {
-		replies["GET /v1/maps/flows/entries?key="+url.QueryEscape(key)] = lines(first, second, third)
-		replies["GET /v1/maps/flows/diff?key="+url.QueryEscape(key)+"&member=lb-2"] = lines(
-			node.Difference{Key: first.Key, KeyText: first.KeyText, Here: &first}, node.Difference{Key: third.Key, KeyText: third.KeyText, Here: &third})
+	for key, matches := range map[string][]node.Entry{
+		"0x000001bb/0x0000ffff": {first, second}, "0x00000016/0x0000ffff": {third}, "0x00000007/0x0000ffff": nil, "0x005001bb": {first},
+	} {
+		var entries, differences []any
+		for _, e := range matches {
+			entries = append(entries, e)
+			differences = append(differences, node.Difference{Key: e.Key, KeyText: e.KeyText, Here: &e})
+		}
+		replies["GET /v1/maps/flows/entries?key="+url.QueryEscape(key)] = lines(entries...)
+		replies["GET /v1/maps/flows/diff?key="+url.QueryEscape(key)+"&member=lb-2"] = lines(differences...)
 	}
 	at := agentAt(t, replies)
 	for _, test := range []struct {
@@ -63,7 +69,7 @@ func TestKeysTyped(t *testing.T) {
 		{"get numbers -2", []node.Entry{minus}},
 		{"dump flows dport=443", []node.Entry{first, second}},
 		{"dump flows 0.80.1.187", []node.Entry{first}},
-		{"diff flows lb-2 dport=443", []node.Entry{first}},
+		{"diff flows lb-2 dport=443", []node.Entry{first, second}},
 		{"diff flows lb-2 dport=7", nil},
 	} {
 		r := invoke(t, nil, append(strings.Fields(test.args), "--http", at)...)

@@ -115,7 +115,7 @@ func newKey(file string) ([]byte, error) {
 }
 
 func writeKeys(w io.Writer, members []node.MemberKeys, changed bool, p palette) {
-	otherKeys := "HAS TOO" // A pipe keeps this heading, because released scripts find the column by it.
+	otherKeys := "HAS TOO" // A pipe keeps this heading, because scripts find the column by it.
 	if onTerminal(w) {
 		otherKeys = "OTHER KEYS"
 	}

@@ -4,25 +4,17 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
-// TestJoinMaps checks that the findings say which lines are about maps, and that only the lines of
-// an older agent are parsed.
+// TestJoinMaps checks that the findings, and not the texts, say which lines are about maps.
 func TestJoinMaps(t *testing.T) {
 	texts := []string{"map a: wait", "map b: wait", "map c is full: wait"}
-	for _, test := range []struct {
-		findings []finding.Shown
-		want     []string
-	}{
-		{[]finding.Shown{{Map: "a"}, {Map: "b"}, {Map: "c"}}, []string{"maps a, b: wait", "map c is full: wait"}},
-		{[]finding.Shown{}, texts},
-	} {
-		if got := joinMaps(mapLines(texts, test.findings)); !slices.Equal(got, test.want) {
-			t.Errorf("with the findings %v: %q, want %q", test.findings, got, test.want)
-		}
+	findings := status.Findings{{Map: "a", Evidence: texts[0]}, {Map: "b", Remedy: texts[1]}, {Map: "c", Evidence: "map c is full", Remedy: "wait"}}
+	if got := joinMaps(mapLines(texts, findings)); !slices.Equal(got, []string{"maps a, b: wait", "map c is full: wait"}) {
+		t.Errorf("with findings: %q", got)
 	}
-	if got := joinMaps(mapLines(texts[:2], nil)); !slices.Equal(got, []string{"maps a, b: wait"}) {
-		t.Errorf("with an older agent: %q", got)
+	if got := joinMaps(mapLines(texts, nil)); !slices.Equal(got, texts) {
+		t.Errorf("without findings: %q", got)
 	}
 }

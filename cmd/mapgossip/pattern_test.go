@@ -9,7 +9,7 @@ import (
 	"github.com/cilium/ebpf"
 
 	"github.com/mapgossip/mapgossip/api"
-	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/api/fake"
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
@@ -63,7 +63,7 @@ func TestExcludeInFile(t *testing.T) {
 // TestStatusLeftOut: status names the pins that patterns leave out, and stays green.
 func TestStatusLeftOut(t *testing.T) {
 	var b strings.Builder
-	s := api.Status{Status: node.Status{InSync: true, Ready: true, Healthy: true, Skipped: []string{"/a: it is frozen", "/b: no: it is a queue", "/ct:pending: it is frozen"}}}
+	s := api.Status{InSync: true, Ready: true, Healthy: true, Skipped: []string{"/a: it is frozen", "/b: no: it is a queue", "/ct:pending: it is frozen"}}
 	writeStatus(&b, s, nil, time.Now(), detail{}, false)
 	if want := "left out  by patterns of --map\n          - /a, /ct:pending: it is frozen\n          - /b: no: it is a queue\n"; !strings.Contains(b.String(), want) {
 		t.Errorf("want %q in:\n%s", want, b.String())
@@ -75,7 +75,7 @@ func TestUnmatchedPattern(t *testing.T) {
 	pattern := need.BPFFS(t) + "/nta/*"
 	want := "pattern " + pattern + " matches no map"
 	var b strings.Builder
-	writeStatus(&b, api.Status{Status: node.Status{Ready: true, Unmatched: []string{pattern}}}, nil, time.Now(), detail{}, false)
+	writeStatus(&b, fake.Judged(api.Status{Ready: true, Unmatched: []string{pattern}}), nil, time.Now(), detail{}, false)
 	if !strings.Contains(b.String(), "no: this member replicates no map\n          - "+want) {
 		t.Errorf("status says:\n%s", b.String())
 	}

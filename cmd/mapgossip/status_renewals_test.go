@@ -8,6 +8,7 @@ import (
 	"github.com/mapgossip/mapgossip/api/fake"
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 func TestNoticeAboutRenewalsWaitsForExpiry(t *testing.T) {
@@ -17,8 +18,7 @@ func TestNoticeAboutRenewalsWaitsForExpiry(t *testing.T) {
 	}{{0, false, false}, {0, true, true}, {1, false, true}} {
 		m := node.MapStatus{Name: "bans", Bound: true, MissesRenewals: true}
 		m.Counters.Expired = test.expired
-		s := api.Status{Status: node.Status{Maps: []node.MapStatus{m}}}
-		s.Advice = finding.Advice(s.Status, fake.Now())
+		s := fake.Judged(api.Status{Maps: []node.MapStatus{m}, Findings: status.Findings{finding.MissedRenewals(m.Name)}})
 		var out strings.Builder
 		var plain palette
 		writeStatus(&out, s, nil, fake.Now(), detail{reasons: test.wide}, plain)

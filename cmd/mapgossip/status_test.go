@@ -16,6 +16,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // TestStatusOfTroubles: each trouble has its screen, which gives a reason once, however
@@ -69,6 +70,7 @@ func TestStatusOfTroubles(t *testing.T) {
 	local.Members[0].Addr = "127.0.0.1:7946"
 	filling := three(func(m *node.MapStatus) {})
 	filling.Ready, filling.InSync, filling.NotReady = false, false, []string{"map flows: not filled: no whole exchange of the map with a ready member, such as lb-2, yet"}
+	filling.Findings = status.Findings{{Code: status.CodeNotFilled, Map: "flows", Severity: status.NotReady, Evidence: filling.NotReady[0]}}
 	filling.Maps[0].Entries = 2500
 	split := three(func(*node.MapStatus) {})
 	split.Splits = []string{gossip.Split{Seed: "lb.example", Node: "lb-9", Addr: "192.0.2.9:7946"}.String()}
@@ -211,7 +213,7 @@ func TestStatusVerdicts(t *testing.T) {
 func TestStatusWhileHooksAttach(t *testing.T) {
 	s := fake.Well()
 	s.Capture, s.CaptureReason, s.Maps[0].Capture = "", "", ""
-	s.Ready, s.NotReady = false, []string{"the kernel has not attached the capture yet"} // Released agents send this text.
+	s.Findings = status.Findings{{Code: status.CodeAttaching}}
 	if got, _ := captureWords(s, false); got != "none yet: the kernel is still attaching the hooks" {
 		t.Error(got)
 	}
@@ -226,7 +228,7 @@ func TestStatusInterruptedInQuery(t *testing.T) {
 		ctx, interrupt := context.WithCancel(t.Context())
 		var asked atomic.Int64
 		at := agentAt(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if asked.Add(1) == 1 {
+			if r.URL.Path == "/fitz" || asked.Add(1) == 1 {
 				newMux(fake.Node{State: fake.Sick()}).ServeHTTP(w, r)
 				return
 			}
@@ -256,7 +258,7 @@ func TestStatusAsksFewMembers(t *testing.T) {
 	s := fake.Large(1000)
 	s.Ready = false
 	at := agentAt(t, answers{
-		"GET /v1/status": text(t, api.Status{Status: s}),
+		"GET /v1/status": text(t, s),
 		"GET /v1/convergence?member=lb-100&member=lb-200&member=lb-400&member=lb-500&member=lb-700&member=lb-800&member=lb-1000&member=lb-101&rows=0": text(t,
 			api.Views{Members: []node.View{{Node: "lb-100", Maps: []node.MapView{{Name: "flows", Entries: 1 << 30}}}}}),
 	})

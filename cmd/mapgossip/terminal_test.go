@@ -127,10 +127,10 @@ func TestColumns(t *testing.T) {
 	}
 }
 
-// TestStatusCountsMissedMembers: on a terminal, a missed member counts for the maps that it had. A pipe keeps the released count.
+// TestStatusCountsMissedMembers: on a terminal, a missed member counts for the maps that it had. A pipe counts only living members.
 func TestStatusCountsMissedMembers(t *testing.T) {
 	s := fake.Well()
-	s.Maps = []node.MapStatus{{Name: "flows", Members: 2, MembersAlive: 2}, {Name: "other", Members: 2, MembersAlive: 2},
+	s.Maps = []node.MapStatus{{Name: "flows", Members: 2, MembersAlive: 2, Expected: 2}, {Name: "other", Members: 2, MembersAlive: 2, Expected: 2},
 		{Name: "some", Members: 1, MembersAlive: 2, Expected: 1}}
 	s.InSync, s.Members = false, append(s.Members,
 		node.Member{Node: "lb-3", State: "dead", Room: []node.Room{{Map: "flows"}}},

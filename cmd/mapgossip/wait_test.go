@@ -17,7 +17,7 @@ import (
 
 func TestUnconfirmedNamesWhoMayLackTheWrite(t *testing.T) {
 	alive := gossip.StateAlive
-	s := api.Status{Status: node.Status{Ready: true, Members: []node.Member{
+	s := api.Status{Ready: true, Members: []node.Member{
 		{Node: "self", Self: true, State: alive},
 		{Node: "missed", State: gossip.StateDead, Absent: true},
 		{Node: "retired", State: gossip.StateLeft},
@@ -25,7 +25,7 @@ func TestUnconfirmedNamesWhoMayLackTheWrite(t *testing.T) {
 		{Node: "silent", State: alive, Unproven: []string{"bans"}},
 		{Node: "unloaded", State: alive, Lacks: []string{"bans"}},
 		{Node: "other", State: alive, Lacks: []string{"flows"}, Unproven: []string{"flows"}},
-	}}}
+	}}
 	want := []string{"missed is down", "full has a kernel map that is full or refuses writes", "silent has not answered", "unloaded does not have the map"}
 	if got := unconfirmed(s, "bans"); !slices.Equal(got, want) {
 		t.Errorf("got %q", got)
@@ -66,9 +66,9 @@ func TestWaitReadsOnceAndThenCompares(t *testing.T) {
 }
 
 // TestWaitNamesStoppedMembers: a write names the members that are expected back, and succeeds. The
-// list of members also has those that left for good, so it serves only with an older agent.
+// list of members also has those that left for good.
 func TestWaitNamesStoppedMembers(t *testing.T) {
-	for want, stopped := range map[string][]string{"a and b": {"a", "b"}, "": {}, "b and c": nil} {
+	for want, stopped := range map[string][]string{"a and b": {"a", "b"}, "": {}} {
 		n := new(waitedNode)
 		n.State = node.Status{Node: "self", Cluster: "test", Stopped: stopped,
 			Members: []node.Member{{Node: "self", Self: true, State: "alive"}, {Node: "b", State: "left"}, {Node: "c", State: "left"}}}

@@ -71,7 +71,6 @@ spec:
             # The agent and the commands in this pod both read this variable.
             - name: MAPGOSSIP_HTTP
               value: "127.0.0.1:7947"
-            # Older images ignore this variable, but would reject the setting in agent.yaml.
             - name: MAPGOSSIP_OPERATOR
               value: "root"
           ports:

@@ -74,13 +74,16 @@ tests:
       - {series: 'mapgossip_map_standby{job="mapgossip",instance="lb-1",map="flows"}', values: "0x120"}
       - {series: 'mapgossip_map_standby{job="mapgossip",instance="lb-2",map="flows"}', values: "1x120"}
       - {series: 'mapgossip_map_standby{job="mapgossip",instance="lb-2",map="nat"}', values: "1x120"}
+      - {series: 'mapgossip_map_all_standby{job="mapgossip",instance="lb-2",map="nat"}', values: "1x120"}
+      - {series: 'mapgossip_cluster_info{job="mapgossip",instance="lb-1",cluster_id="a"}', values: "1x120"}
+      - {series: 'mapgossip_cluster_info{job="mapgossip",instance="lb-2",cluster_id="a"}', values: "1x120"}
       - {series: 'mapgossip_map_layouts_differ{job="mapgossip",instance="lb-1",map="flows"}', values: "0x120"}
       - {series: 'mapgossip_map_layouts_differ{job="mapgossip",instance="lb-2",map="peers"}', values: "1x120"}
       - {series: 'mapgossip_map_bound{job="mapgossip",instance="lb-2",map="peers"}', values: "1x120"}
       - {series: 'mapgossip_map_error{job="mapgossip",instance="lb-2",map="peers"}', values: "1x120"}
       - {series: 'mapgossip_map_pending_apply{job="mapgossip",instance="lb-2",map="peers"}', values: "0x120"}
       - {series: 'mapgossip_capture_dropped_total{job="mapgossip",instance="lb-2",map="flows"}', values: "0+600x120"}
-      - {series: 'mapgossip_capture_missed_total{job="mapgossip",instance="lb-2",map="flows"}', values: "0+600x120"}
+      - {series: 'mapgossip_capture_missed_found_total{job="mapgossip",instance="lb-2",map="flows"}', values: "0+600x120"}
       - {series: 'mapgossip_map_info{job="mapgossip",instance="lb-2",map="flows",capture="scan"}', values: "1x120"}
       - {series: 'mapgossip_map_info{job="mapgossip",instance="lb-2",map="acl",capture="scan"}', values: "1x120"}
       - {series: 'mapgossip_future_times_refused_total{job="mapgossip",instance="lb-2",map="flows"}', values: "0+1x120"}
@@ -216,24 +219,6 @@ tests:
         exp_samples:
           - {labels: '{alertname="MapgossipNoActiveHost",pod="a"}', value: 1}
           - {labels: '{alertname="MapgossipApplyLag",pod="a"}', value: 1}
-
-  # A pair during its upgrade, both on standby. The earlier release exports no cluster ID, and no all_standby.
-  - interval: 1m
-    input_series:
-      - {series: 'mapgossip_map_standby{job="mapgossip",instance="old-1",map="flows"}', values: "1x20"}
-      - {series: 'mapgossip_map_info{job="mapgossip",instance="old-1",map="flows",capture="scan"}', values: "1x20"}
-
-      - {series: 'mapgossip_cluster_info{job="mapgossip",instance="new-1",cluster_id="a"}', values: "1x20"}
-      - {series: 'mapgossip_map_all_standby{job="mapgossip",instance="new-1",map="flows"}', values: "1x20"}
-      - {series: 'mapgossip_map_standby{job="mapgossip",instance="new-1",map="flows"}', values: "1x20"}
-      - {series: 'mapgossip_map_info{job="mapgossip",instance="new-1",map="flows",capture="fexit"}', values: "1x20"}
-    promql_expr_test:
-      - eval_time: 20m
-        expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
-        exp_samples:
-          - {labels: '{alertname="MapgossipNoActiveHost",instance="new-1"}', value: 1}
-          - {labels: '{alertname="MapgossipNoActiveHost",instance="old-1"}', value: 1}
-          - {labels: '{alertname="MapgossipScansOnly",instance="old-1"}', value: 1}
 
   # On lb-1, an hourly feed is refused three times, and a ban clears the gauge a minute after each
   # refusal. On lb-2, one load is refused, and none follows. The refusals on lb-3 were long ago.

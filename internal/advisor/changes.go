@@ -6,9 +6,9 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
-	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // A map's first scans do not show its purpose to an agent that may not read programs. Traffic may
@@ -78,7 +78,7 @@ func (m *Monitor) Follow(store *crdt.Store, changed []crdt.Slot, self string) {
 
 // Tick samples the changes since the previous call. Now and then it judges the samples, and returns
 // the advice if that rests on better evidence than the advice so far.
-func (m *Monitor) Tick(config option.MapConfig, shape mapwatch.Shape, newSampler func() *Sampler) (advice finding.Finding, isNew bool) {
+func (m *Monitor) Tick(config option.MapConfig, shape mapwatch.Shape, newSampler func() *Sampler) (advice status.Finding, isNew bool) {
 	c := &m.changes
 	if !c.sample(newSampler) {
 		return advice, false

@@ -15,6 +15,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // TypedMap is the part of mapwatch.Map that describes the sizes and types of a map's keys and values.
@@ -172,7 +173,7 @@ func fieldsLine(fields []schema.Field) string {
 
 // quotesSample reports whether a finding recommends a field with a condition. The value in that
 // condition is a sample of the map.
-func quotesSample(f finding.Finding) bool {
+func quotesSample(f status.Finding) bool {
 	fields, _ := schema.ParseFields(f.Setting) // Other settings are no fields.
 	return slices.ContainsFunc(fields, func(field schema.Field) bool { return len(field.When) > 0 })
 }
@@ -198,9 +199,9 @@ func (m *Monitor) mayStartWindow(f schema.Field) bool {
 
 // otherwiseTime returns the sentence that replaces the advice for a possible start of a window, or
 // "" if neither the scans nor the findings have such advice.
-func (m *Monitor) otherwiseTime(list finding.List) string {
+func (m *Monitor) otherwiseTime(list status.Findings) string {
 	fields := slices.Clone(m.missing)
-	for _, f := range list.OfKind(finding.MissingField) {
+	for _, f := range list.OfCode(status.CodeMissingField) {
 		advised, _ := schema.ParseFields(f.Setting) // Other settings are no fields.
 		if f.Severity != finding.Harmful {
 			fields = append(fields, advised...)
@@ -222,9 +223,9 @@ func (m *Monitor) proposes(line string) bool {
 // Revise returns the findings of an audit with the advice that follows from the map's purpose. It
 // drops the findings about this map that the advice overrules, or that MissingBeside already names. An
 // audit that has read the programs knows more than the changes show, so its question stands.
-func (m *Monitor) Revise(list finding.List, c option.MapConfig, shape mapwatch.Shape) finding.List {
-	list = slices.DeleteFunc(list, func(f finding.Finding) bool {
-		return f.Map == c.Name && f.Kind == finding.MissingField && m.proposes(f.Setting)
+func (m *Monitor) Revise(list status.Findings, c option.MapConfig, shape mapwatch.Shape) status.Findings {
+	list = slices.DeleteFunc(list, func(f status.Finding) bool {
+		return f.Map == c.Name && f.Code == status.CodeMissingField && m.proposes(f.Setting)
 	})
 	for i, f := range list {
 		if f.Map == c.Name && quotesSample(f) { // The status is public.
@@ -236,14 +237,14 @@ func (m *Monitor) Revise(list finding.List, c option.MapConfig, shape mapwatch.S
 		return list
 	}
 	otherwise := m.otherwiseTime(list.OfMap(c.Name))
-	list = slices.DeleteFunc(list, func(f finding.Finding) bool {
+	list = slices.DeleteFunc(list, func(f status.Finding) bool {
 		fields, _ := schema.ParseFields(f.Setting) // Other settings are no fields.
 		// An audit is not sure of a time if the code shows that it may start a window.
 		isSureTime := f.Severity == finding.Harmful && slices.ContainsFunc(fields, m.mayStartWindow)
-		isOverruled := f.Kind == finding.MissingField && !isSureTime && slices.ContainsFunc(fields, m.overrules)
-		return f.Map == c.Name && (isOverruled || (f.Kind == finding.Question && m.judgement.Limit.Sure))
+		isOverruled := f.Code == status.CodeMissingField && !isSureTime && slices.ContainsFunc(fields, m.overrules)
+		return f.Map == c.Name && (isOverruled || (f.Code == status.CodeQuestion && m.judgement.Limit.Sure))
 	})
-	at := slices.IndexFunc(list, func(f finding.Finding) bool { return f.Map == c.Name && f.Kind == finding.Question })
+	at := slices.IndexFunc(list, func(f status.Finding) bool { return f.Map == c.Name && f.Code == status.CodeQuestion })
 	if at < 0 {
 		at = len(list)
 		list = append(list, advice)

@@ -9,6 +9,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // TestReviseStartOfWindow checks that "time" and "count since" are offered only as alternatives,
@@ -22,17 +23,17 @@ func TestReviseStartOfWindow(t *testing.T) {
 			if fromScans {
 				m.Decide([]schema.Field{{Name: start, Kind: schema.Time}})
 			}
-			audit := finding.List{{Map: "m", Kind: finding.MissingField, Severity: finding.Suspect, Setting: line}}
+			audit := status.Findings{{Map: "m", Code: status.CodeMissingField, Severity: finding.Suspect, Setting: line}}
 			list := m.Revise(audit, option.MapConfig{Name: "m"}, mapwatch.Shape{Type: mapwatch.TypeHash})
-			standsAlone := m.MissingBeside() != "" || len(list.OfKind(finding.MissingField)) > 0
-			remedy := list.OfKind(finding.Question)[0].Remedy
+			standsAlone := m.MissingBeside() != "" || len(list.OfCode(status.CodeMissingField)) > 0
+			remedy := list.OfCode(status.CodeQuestion)[0].Remedy
 			isAlternative := strings.Count(remedy, "starts no window, add '"+line+"'") == 1
 			if standsAlone == ofClients || isAlternative != ofClients || !strings.Contains(remedy, "no field for "+start) {
 				t.Errorf("of clients %v, from scans %v: %q and %+v", ofClients, fromScans, m.MissingBeside(), list)
 			}
-			sure := finding.List{{Map: "m", Kind: finding.MissingField, Severity: finding.Harmful, Setting: line}}
+			sure := status.Findings{{Map: "m", Code: status.CodeMissingField, Severity: finding.Harmful, Setting: line}}
 			list = m.Revise(sure, option.MapConfig{Name: "m"}, mapwatch.Shape{Type: mapwatch.TypeHash})
-			if !fromScans && len(list.OfKind(finding.MissingField)) != 1 {
+			if !fromScans && len(list.OfCode(status.CodeMissingField)) != 1 {
 				t.Errorf("of clients %v: the finding of a sure time is lost: %+v", ofClients, list)
 			}
 		}
@@ -47,7 +48,7 @@ func TestStatusHasNoSampledCondition(t *testing.T) {
 		t.Errorf("the status gets %q, and a rehearsal %q", public, m.Missing())
 	}
 	const line = "value.port: interface when kind=203"
-	audit := finding.List{{Map: "m", Kind: finding.MissingField, Setting: line, Remedy: "add " + line}}
+	audit := status.Findings{{Map: "m", Code: status.CodeMissingField, Setting: line, Remedy: "add " + line}}
 	list := m.Revise(audit, option.MapConfig{Name: "m", Target: "/pin"}, mapwatch.Shape{Type: mapwatch.TypeHash})
 	if len(list) != 1 || list[0].Remedy != "'mapgossip suggest /pin' says what to configure" {
 		t.Errorf("%+v", list)

@@ -6,10 +6,10 @@ import (
 	"strings"
 
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
-	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 func subjectOf(name string, shape mapwatch.Shape, codeRead bool, fields []schema.Field) sample.Subject {
@@ -24,7 +24,7 @@ func (s *Sampler) Judge(name string, shape mapwatch.Shape, codeRead bool) sample
 
 // PurposeFinding returns the advice for a replicated map whose counters or tokens have no field. The
 // finding has no severity, because it is a guess.
-func PurposeFinding(j sample.Judgement, c option.MapConfig, shape mapwatch.Shape) (f finding.Finding, has bool) {
+func PurposeFinding(j sample.Judgement, c option.MapConfig, shape mapwatch.Shape) (f status.Finding, has bool) {
 	f, has = adviceFor(shown(j), c, shape)
 	f.Evidence = "map " + c.Name + ": " + f.Evidence
 	return f, has
@@ -41,8 +41,8 @@ func shown(j sample.Judgement) sample.Judgement {
 
 // adviceFor returns the advice that follows from a judgement, for a reader who knows which map is
 // meant. A rate limit comes before plain counters, which are named once the limit has its fields.
-func adviceFor(j sample.Judgement, c option.MapConfig, shape mapwatch.Shape) (f finding.Finding, has bool) {
-	f = finding.Finding{Map: c.Name, Kind: finding.Question}
+func adviceFor(j sample.Judgement, c option.MapConfig, shape mapwatch.Shape) (f status.Finding, has bool) {
+	f = status.Finding{Map: c.Name, Code: status.CodeQuestion}
 	switch {
 	case j.Limit.Purpose == sample.Windows && option.HasCopies(c):
 		f.Evidence, _ = j.Limit.Explain()

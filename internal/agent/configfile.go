@@ -11,6 +11,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/config"
 	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // configReadWait is how long a status waits for the configuration file. Health checks query the
@@ -65,7 +66,7 @@ func (f *configFile) check(board *finding.Board) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	post := func(evidence, remedy string) {
-		board.Set(finding.CodeConfigFile.With(finding.Finding{Evidence: "the configuration file " + f.path + " " + evidence, Remedy: remedy}))
+		board.Set(status.Finding{Code: status.CodeConfigFile, Evidence: "the configuration file " + f.path + " " + evidence, Remedy: remedy})
 	}
 	switch {
 	case f.missing:
@@ -77,7 +78,7 @@ func (f *configFile) check(board *finding.Board) {
 	case len(f.restart) > 0:
 		post("has changes that a reload cannot apply ("+strings.Join(f.restart, ", ")+")", "restart the agent")
 	default:
-		board.Clear(finding.CodeConfigFile, "")
+		board.Clear(status.CodeConfigFile, "")
 	}
 }
 

@@ -96,7 +96,7 @@ func TestFailingEventProgramIsFinding(t *testing.T) {
 		e.setProgram(writeFile(t, "#!/bin/sh\nexit "+step.exit, 0o700))
 		e.queue <- event{Event: "fit"}
 		poll.Eventually(t, patience, "the board follows exit code "+step.exit, func() error {
-			if list := board.Current(); len(list) != step.findings {
+			if list := board.List(); len(list) != step.findings {
 				return fmt.Errorf("the board has %q", list.Lines())
 			}
 			return nil

@@ -11,6 +11,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/config"
 	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // keyringInterval is the time between two reads of the keyring file. New keys apply once two reads
@@ -85,15 +86,15 @@ func (f *keyringFile) watch(ctx context.Context, board *finding.Board, pause fun
 		path := f.name()
 		content, err := f.read(path)
 		if !f.isNew(board, content, err) {
-			board.Clear(finding.CodeKeyringNotApplied, "")
+			board.Clear(status.CodeKeyringNotApplied, "")
 			continue
 		}
 		if err := apply(content); err != nil {
-			stale := finding.Finding{Evidence: "the keyring file has changed, and its keys are not in force yet", Remedy: "the agent keeps trying, and its log has the cause"}
-			board.Set(finding.CodeKeyringNotApplied.With(stale), "file", path, "error", err)
+			stale := status.Finding{Code: status.CodeKeyringNotApplied, Evidence: "the keyring file has changed, and its keys are not in force yet", Remedy: "the agent keeps trying, and its log has the cause"}
+			board.Set(stale, "file", path, "error", err)
 			continue
 		}
-		board.Clear(finding.CodeKeyringNotApplied, "")
+		board.Clear(status.CodeKeyringNotApplied, "")
 		f.note(path, content)
 		f.log.Info("keyring reloaded", "file", path, "keys", len(content))
 	}
@@ -109,13 +110,13 @@ func (f *keyringFile) isNew(board *finding.Board, content keys, err error) bool 
 	switch {
 	case err == nil:
 		f.fault = ""
-		board.Clear(finding.CodeKeyringUnusable, "")
+		board.Clear(status.CodeKeyringUnusable, "")
 	case err.Error() != f.fault:
 		f.fault = err.Error()
 	default:
-		unusable := finding.Finding{Evidence: "the keyring file is unusable, so the agent keeps its keys but could not start again",
+		unusable := status.Finding{Code: status.CodeKeyringUnusable, Evidence: "the keyring file is unusable, so the agent keeps its keys but could not start again",
 			Remedy: "restore " + f.path + " with mode 0600, for example from another member; the agent's log has the cause"}
-		board.Set(finding.CodeKeyringUnusable.With(unusable), "error", err)
+		board.Set(unusable, "error", err)
 	}
 	return err == nil && content.equal(previous) && !content.equal(f.known)
 }

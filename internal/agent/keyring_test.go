@@ -13,6 +13,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/config"
 	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 func TestKeyringFileIsFollowed(t *testing.T) {
@@ -68,7 +69,7 @@ func TestKeyringFileIsFollowed(t *testing.T) {
 		for _, text := range []string{"", line(third) + "no key\n"} {
 			swap(t, text)
 			want("an unusable file", 5, nil)
-			if got := board.List(); len(got) != 1 || finding.CodeOf(got[0]) != finding.CodeKeyringUnusable {
+			if got := board.List(); len(got) != 1 || got[0].Code != status.CodeKeyringUnusable {
 				t.Errorf("an unusable file has the findings %q", got.Lines())
 			}
 		}

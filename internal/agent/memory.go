@@ -12,6 +12,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // These are the figures of "Size the hosts" in docs/deploy.md, for maps with few deletes.
@@ -117,8 +118,8 @@ func (w *memoryWatch) checkStatus(s node.Status) {
 func (w *memoryWatch) check(shapes []mapwatch.Shape) {
 	text := memoryWarning(w.limit, shapes)
 	if text == "" {
-		w.board.Clear(finding.CodeMemoryLimit, "")
+		w.board.Clear(status.CodeMemoryLimit, "")
 		return
 	}
-	w.board.Set(finding.CodeMemoryLimit.With(finding.Finding{Evidence: text}))
+	w.board.Set(status.Finding{Code: status.CodeMemoryLimit, Evidence: text})
 }

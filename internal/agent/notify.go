@@ -14,6 +14,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/stall"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 const (
@@ -63,8 +64,8 @@ func newNotifier(log *slog.Logger, board *finding.Board) (s *notifier, flush fun
 	}}
 	var err error
 	if s.watchdog, err = daemon.SdWatchdogEnabled(false); err != nil {
-		f := finding.Finding{Evidence: "cannot feed the service manager's watchdog", Remedy: "correct WATCHDOG_USEC and WATCHDOG_PID, and restart the agent"}
-		board.Set(finding.CodeWatchdog.With(f), "error", err)
+		f := status.Finding{Code: status.CodeWatchdog, Evidence: "cannot feed the service manager's watchdog", Remedy: "correct WATCHDOG_USEC and WATCHDOG_PID, and restart the agent"}
+		board.Set(f, "error", err)
 	}
 	return s, socket.Flush
 }
@@ -184,11 +185,11 @@ func (s *notifier) reloading(reload func()) {
 func (s *notifier) sendLocked(states ...string) {
 	err := s.send(strings.Join(states, "\n"))
 	if err == nil {
-		s.board.Clear(finding.CodeServiceManager, "")
+		s.board.Clear(status.CodeServiceManager, "")
 		return
 	}
-	f := finding.Finding{Evidence: "cannot report to the service manager", Remedy: "check that the agent can write to the socket in NOTIFY_SOCKET"}
-	s.board.Set(finding.CodeServiceManager.With(f), "error", err)
+	f := status.Finding{Code: status.CodeServiceManager, Evidence: "cannot report to the service manager", Remedy: "check that the agent can write to the socket in NOTIFY_SOCKET"}
+	s.board.Set(f, "error", err)
 }
 
 // statusLine returns the line that 'systemctl status' shows.
@@ -213,7 +214,7 @@ func statusLine(s node.Status) string {
 	case !s.InSync:
 		text = "not in sync, " + members + ": 'mapgossip status' says with whom not"
 	}
-	if fit, reasons := finding.Fit(s, nil); s.InSync && !fit { // The other texts already report a fault.
+	if fit, reasons := finding.DemandFor(nil).MetBy(s); s.InSync && !fit { // The other texts already report a fault.
 		text += "; not fit: " + strings.Join(reasons, "; ")
 	}
 	if !s.Healthy {

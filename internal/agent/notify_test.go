@@ -14,6 +14,7 @@ import (
 	"github.com/mapgossip/mapgossip/api/fake"
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // manager is a service manager that records the messages it gets.
@@ -123,7 +124,7 @@ func TestSupervisorThatIsDeaf(t *testing.T) {
 func TestStatusLine(t *testing.T) {
 	sick := fake.Sick()
 	unloaded := fake.Well()
-	unloaded.Maps[0].ProgramGone = true
+	unloaded.Findings = status.Findings{finding.ProgramGone("flows")}
 	for want, s := range map[string]node.Status{
 		"in sync, with 1 other member; not fit: map flows: no program uses it any longer": unloaded,
 

@@ -21,6 +21,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // memlockUntil, Linux 5.11, is the first kernel that does not charge maps and programs to RLIMIT_MEMLOCK. On
@@ -230,9 +231,9 @@ func dropPrivileges(d requirements, log *slog.Logger, board *finding.Board) (dro
 	slices.Sort(names)
 	log.Info("capabilities dropped", "kept", strings.Join(names, " "))
 	if override {
-		f := finding.Finding{Evidence: "file modes are overridden for " + strings.Join(d.inaccessible, ", "),
+		f := status.Finding{Code: status.CodeFileModes, Evidence: "file modes are overridden for " + strings.Join(d.inaccessible, ", "),
 			Remedy: "give these files to the agent's user and restart the agent, so that CAP_DAC_OVERRIDE can be dropped"}
-		board.Set(finding.CodeFileModes.With(f), "files", strings.Join(d.inaccessible, " "), "uid", os.Geteuid())
+		board.Set(f, "files", strings.Join(d.inaccessible, " "), "uid", os.Geteuid())
 	}
 	return dropped, nil
 }
@@ -285,17 +286,17 @@ func (r *reloader) dropPrivileges(ctx context.Context, stateOpened <-chan struct
 		return drop()
 	default:
 	}
-	kept := finding.Finding{Evidence: "the agent keeps its capabilities until the disk of the state directory answers"}
-	r.board.Set(finding.CodeCapabilitiesKept.With(kept))
+	kept := status.Finding{Code: status.CodeCapabilitiesKept, Evidence: "the agent keeps its capabilities until the disk of the state directory answers"}
+	r.board.Set(kept)
 	go func() {
 		select {
 		case <-ctx.Done():
 		case <-stateOpened:
 			if err := drop(); err != nil {
-				failed := finding.Finding{Evidence: "the agent still has all capabilities", Remedy: "restart it"}
-				r.board.Set(finding.CodeCapabilitiesNotDropped.With(failed), "error", err)
+				failed := status.Finding{Code: status.CodeCapabilitiesNotDropped, Evidence: "the agent still has all capabilities", Remedy: "restart it"}
+				r.board.Set(failed, "error", err)
 			}
-			r.board.Clear(finding.CodeCapabilitiesKept, "")
+			r.board.Clear(status.CodeCapabilitiesKept, "")
 		}
 	}()
 	return nil

@@ -9,6 +9,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/access"
 	"github.com/mapgossip/mapgossip/internal/config"
 	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // unknownOperators returns a warning for each --operator that names no user or group of this host. An
@@ -24,30 +25,30 @@ func unknownOperators(o config.Options) (warnings []string) {
 }
 
 func checkOperators(board *finding.Board, o config.Options) {
-	var list finding.List
+	var list status.Findings
 	for _, text := range unknownOperators(o) {
-		list = append(list, finding.Finding{Evidence: text})
+		list = append(list, status.Finding{Evidence: text})
 	}
-	board.Replace(finding.CodeUnknownOperator, "", list)
+	board.Replace(status.CodeUnknownOperator, "", list)
 }
 
 // checkEnvironment posts the probable mistakes in the environment, and the settings that override
 // those of the file.
 func checkEnvironment(board *finding.Board, log *slog.Logger, source *config.Source, file string) {
-	var mistakes finding.List
+	var mistakes status.Findings
 	for _, warning := range source.Warnings() {
 		if errors.Is(warning, config.ErrForeignVariables) {
 			log.Warn(warning.Error())
 			continue
 		}
-		mistakes = append(mistakes, finding.Finding{Evidence: warning.Error()})
+		mistakes = append(mistakes, status.Finding{Evidence: warning.Error()})
 	}
-	board.Replace(finding.CodeEnvironmentMistake, "", mistakes)
+	board.Replace(status.CodeEnvironmentMistake, "", mistakes)
 	all, inFile := source.Overrides()
 	if len(inFile) > 0 {
-		f := finding.Finding{Evidence: "the environment overrides settings of the configuration file (" + strings.Join(inFile, ", ") + ")",
+		f := status.Finding{Code: status.CodeEnvironment, Evidence: "the environment overrides settings of the configuration file (" + strings.Join(inFile, ", ") + ")",
 			Remedy: "remove them from one of the two; the systemd unit takes the environment from /etc/mapgossip/mapgossip.env"}
-		board.Set(finding.CodeEnvironment.With(f), "file", file, "overridden", strings.Join(inFile, " "), "from_environment", strings.Join(all, " "))
+		board.Set(f, "file", file, "overridden", strings.Join(inFile, " "), "from_environment", strings.Join(all, " "))
 	} else if len(all) > 0 {
 		log.Info("settings come from the environment, which wins over the configuration file", "file", file, "from_environment", strings.Join(all, " "))
 	}

@@ -33,39 +33,31 @@ func TestConditionIsLoggedWhenItBegins(t *testing.T) {
 	b.Set(ProgramGone("a"))
 	want("a repetition", 1, 1)
 	b.Set(ProgramGone("b"))
-	b.Clear(CodeProgramGone, "a")
+	b.Clear(status.CodeProgramGone, "a")
 	want("another map", 1, 2)
 	b.Set(ProgramGone("a"))
 	want("a return", 2, 3)
-	b.Replace(CodeAmbiguousWrites, "a", List{{Evidence: "x"}, {Evidence: "y"}})
-	b.Replace(CodeAmbiguousWrites, "a", List{{Evidence: "y"}, {Evidence: "z"}})
+	b.Replace(status.CodeAmbiguousWrites, "a", status.Findings{{Evidence: "x"}, {Evidence: "y"}})
+	b.Replace(status.CodeAmbiguousWrites, "a", status.Findings{{Evidence: "y"}, {Evidence: "z"}})
 	want("a replacement", 4, 6)
 	b.ClearMap("a")
 	want("the removal of a map", 1, 6)
-
-	later, wantLater := loggedBoard(t)
-	later.Adopt(b)
-	later.Set(ProgramGone("b"))
-	wantLater("an adoption", 1, 0)
 }
 
-func TestEventEndsWithItsReleasedField(t *testing.T) {
+func TestEventEndsAfterAnHour(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, want := loggedBoard(t)
-		report := func() status.MapStatus {
+		report := func() {
 			b.Report(Purged("m", "n0", 12))
 			b.Report(CounterFell("m", "n0"))
-			s := status.MapStatus{Name: "m"}
-			b.Fill(&s)
-			return s
 		}
-		if s := report(); s.Purged != 12 || !s.CounterFell {
-			t.Errorf("the status has %d and %t", s.Purged, s.CounterFell)
-		}
+		report()
+		want("two events", 2, 2)
 		time.Sleep(eventShown)
 		want("an hour", 0, 2)
-		if s := report(); s.Purged != 12 || s.CounterFell {
-			t.Errorf("within the pause, the status has %d and %t", s.Purged, s.CounterFell)
+		report()
+		if list := b.OfMap("m"); len(list) != 1 || list[0].Code != status.CodePurge {
+			t.Errorf("within the pause of a counter, the map has %q", list.Lines())
 		}
 		time.Sleep(24 * time.Hour)
 		report()
@@ -89,46 +81,19 @@ func TestFlappingFindingIsLoggedOnce(t *testing.T) {
 	})
 }
 
-// A finding that a status shows in several fields is listed once, with the agent's code.
-func TestEachFactIsShownOnce(t *testing.T) {
-	b, _ := loggedBoard(t)
-	b.Report(Purged("m", "n0", 12))
-	facts := Facts{ClockFault: "the clock is wrong", Readiness: map[string]Severity{"m": NotReady},
-		Waits:  List{CodeNotFilled.With(Finding{Map: "other", Evidence: "a text of any form"})},
-		Status: status.Status{Node: "n0", Maps: []status.MapStatus{{Name: "m", Error: "broken"}, {Name: "other", Bound: true}}}}
-	b.Fill(&facts.Maps[0])
-	derived := Of(facts)
-	b.Observe(derived)
-	s := facts.Status
-	_, s.NotReady = derived.Verdict(NotReady)
-	_, s.Unhealthy = derived.Verdict(Unhealthy)
-
-	shown := Show(OfStatus(s, time.Time{}, b.List()...))
-	var codes []Code
-	for _, f := range shown {
-		codes = append(codes, f.Code)
-	}
-	if want := []Code{codeClockDisagrees, CodeNotFilled, codeMapError, CodePurge}; !slices.Equal(codes, want) {
-		t.Errorf("got %+v, want the codes %s", shown, want)
-	}
-	if _, reasons := Fit(s, []string{"other"}, Known(shown)...); !slices.Equal(reasons, []string{"a text of any form"}) {
-		t.Errorf("the other map is unfit because of %q", reasons)
-	}
-}
-
 // The constants, the table of traits and the reference must have the same codes.
 func TestReferenceListsAllCodes(t *testing.T) {
 	for path, pattern := range map[string]string{
-		"code.go":                          `(?m)^\t\w+ +Code = "(.+)"$`,
+		"../../node/status/code.go":        `(?m)^\t\w+ +Code = "(.+)"$`,
 		"../../docs/reference/findings.md": "(?m)^\\| `([a-z-]+)` \\|",
 	} {
 		text, err := os.ReadFile(path)
 		if err != nil {
 			t.Fatal(err)
 		}
-		var listed []Code
+		var listed []status.Code
 		for _, match := range regexp.MustCompile(pattern).FindAllStringSubmatch(string(text), -1) {
-			listed = append(listed, Code(match[1]))
+			listed = append(listed, status.Code(match[1]))
 		}
 		slices.Sort(listed)
 		if want := slices.Sorted(maps.Keys(codeTraits)); !slices.Equal(listed, want) {
@@ -137,19 +102,10 @@ func TestReferenceListsAllCodes(t *testing.T) {
 	}
 }
 
-// The audit repeats the conflicts of options, because the released Status.Unshared has them.
-func TestPostedFindingThatAuditRepeatsAppearsOnce(t *testing.T) {
+func TestStatusDoesNotLogPostedFindingsAgain(t *testing.T) {
 	b, want := loggedBoard(t)
-	conflict := Finding{Map: "m", Kind: Expiry, Evidence: "map m: counting does not renew an entry"}
-	b.Replace(CodeOptionConflict, "", List{conflict})
-	s := status.Status{Ready: true, InSync: true, Unshared: []string{conflict.String()}}
-	b.Observe(Of(Facts{Status: s, Audited: List{conflict}}))
-	want("an audit", 1, 1)
-	if advice := Advice(s, time.Time{}, b.List()...); !slices.Equal(advice, s.Unshared) {
-		t.Errorf("the advice is %q", advice)
-	}
-	shown := Show(OfStatus(s, time.Time{}, b.List()...))
-	if len(shown) != 1 || shown[0].Code != CodeOptionConflict || shown[0].Map != "m" {
-		t.Errorf("the findings are %+v", shown)
-	}
+	b.Replace(status.CodeOptionConflict, "", status.Findings{{Map: "m", Evidence: "map m: counting does not renew an entry"}})
+	b.Set(ProgramGone("m"))
+	b.Observe(Judge(Facts{Posted: b.List()}).Findings)
+	want("a status", 2, 2)
 }

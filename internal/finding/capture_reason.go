@@ -49,8 +49,3 @@ func WithoutScanAdvice(reason string) string {
 		" or capture mode scan", "",
 	).Replace(reason)
 }
-
-// Attaching is the reason in Status.NotReady while the kernel attaches the capture programs.
-// Status.Capture is empty meanwhile. Commands recognize that state by this text, which released
-// agents send too.
-const Attaching = "the kernel has not attached the capture yet"

@@ -1,10 +1,29 @@
 package finding
 
-import "time"
+import (
+	"time"
 
-// Code names the cause of a finding for programs and searches. A released code keeps its meaning.
-// docs/reference/findings.md must list each code.
-type Code string
+	"github.com/mapgossip/mapgossip/node/status"
+)
+
+// These severities affect only the verdict of a rehearsal, so a status leaves them out.
+const (
+	// Harmful means that a failover costs connections, at once or later.
+	Harmful status.Severity = status.OutOfSync << (iota + 1)
+	// Suspect means that a failover may cost connections, and only the user knows. A rehearsal
+	// then answers "cannot tell".
+	Suspect
+)
+
+// These are the codes that only a rehearsal tells apart. A status has status.CodeAudit for them.
+const (
+	CodeMissingTimer     status.Code = "missing-timer"     // The values have a bpf_timer, and the option timer is not set.
+	CodeUnanswered       status.Code = "unanswered"        // A member does not report what its maps hold.
+	CodeUnnamedAllocator status.Code = "unnamed-allocator" // Programs allocate ports from a map that the option free does not name.
+	CodeUnreadable       status.Code = "unreadable"        // The programs cannot be read, so findings may be missing.
+	CodeUnwritable       status.Code = "unwritable"        // A map is frozen, or the agent may only read it.
+	CodeWrongField       status.Code = "wrong-field"       // A field contradicts what the programs do with its bytes.
+)
 
 // A trait says how the board and the views treat the findings of a code.
 type trait uint8
@@ -17,223 +36,109 @@ const (
 	// quiet findings get no log line from the board, because their source logs a line of its own,
 	// or because they come and go in ordinary operation.
 	quiet
-	// waiting findings are reasons in Status.NotReady.
+	// waiting findings end by themselves, so they need no advice.
 	waiting
 	// grave findings are logged as errors.
 	grave
+	// minor findings come last in the advice, because they do not explain why a member is not ready.
+	minor
+	// redundancy findings leave some host without a replacement, which no exchange repairs.
+	redundancy
 )
 
-// These are the codes of the findings that parts of the agent put on the Board.
-const (
-	CodeAmbiguousWrites        Code = "ambiguous-writes"
-	CodeCapabilitiesKept       Code = "capabilities-kept"
-	CodeCapabilitiesNotDropped Code = "capabilities-not-dropped"
-	CodeConfigFile             Code = "config-file"
-	CodeCounterFell            Code = "counter-fell"
-	CodeDuplicateName          Code = "duplicate-name"
-	CodeEndpointFailed         Code = "endpoint-failed"
-	CodeEntriesDropped         Code = "entries-dropped"
-	CodeEnumRenumbered         Code = "enum-renumbered"
-	CodeEnvironment            Code = "environment"
-	CodeEnvironmentMistake     Code = "environment-mistake"
-	CodeEventProgram           Code = "event-program"
-	CodeFileModes              Code = "file-modes"
-	CodeFirstRead              Code = "first-read"
-	CodeForgottenDeletes       Code = "forgotten-deletes"
-	CodeKeyringNotApplied      Code = "keyring-not-applied"
-	CodeKeyringUnusable        Code = "keyring-unusable"
-	CodeKeysReleased           Code = "keys-released"
-	CodeLateScans              Code = "late-scans"
-	CodeLoadRefused            Code = "load-refused"
-	CodeMemoryLimit            Code = "memory-limit"
-	CodeMissedRenewals         Code = "missed-renewals"
-	CodeOptionConflict         Code = "option-conflict"
-	CodePinnedHooks            Code = "pinned-hooks"
-	CodeProgramGone            Code = "program-gone"
-	CodePurge                  Code = "purge"
-	CodeRenumberingFailed      Code = "renumbering-failed"
-	CodeServiceManager         Code = "service-manager"
-	CodeTimerIgnored           Code = "timer-ignored"
-	CodeTombstonesDropped      Code = "tombstones-dropped"
-	CodeUnknownOperator        Code = "unknown-operator"
-	CodeWatchdog               Code = "watchdog"
-)
+// codeTraits has each code that a status can have.
+var codeTraits = map[status.Code]trait{
+	status.CodeAmbiguousWrites:        harmless | minor,
+	status.CodeCapabilitiesKept:       minor,
+	status.CodeCapabilitiesNotDropped: grave | minor,
+	status.CodeConfigFile:             minor,
+	status.CodeCounterFell:            harmless | minor,
+	status.CodeDuplicateName:          quiet | minor,
+	status.CodeEndpointFailed:         grave | minor,
+	status.CodeEntriesDropped:         harmless | minor,
+	status.CodeEnumRenumbered:         harmless | minor,
+	status.CodeEnvironment:            harmless | minor,
+	status.CodeEnvironmentMistake:     minor,
+	status.CodeEventProgram:           minor,
+	status.CodeFileModes:              harmless | minor,
+	status.CodeFirstRead:              harmless | minor,
+	status.CodeForgottenDeletes:       minor,
+	status.CodeKeyringNotApplied:      minor,
+	status.CodeKeyringUnusable:        minor,
+	status.CodeKeysReleased:           harmless | minor,
+	status.CodeLateScans:              harmless | minor,
+	status.CodeLoadRefused:            quiet | minor,
+	status.CodeMemoryLimit:            minor,
+	status.CodeMissedRenewals:         harmless | minor,
+	status.CodeOptionConflict:         harmless | minor,
+	status.CodePinnedHooks:            minor,
+	status.CodeProgramGone:            minor,
+	status.CodePurge:                  minor,
+	status.CodeRenumberingFailed:      grave | minor,
+	status.CodeServiceManager:         minor,
+	status.CodeTimerIgnored:           harmless | minor,
+	status.CodeTombstonesDropped:      minor,
+	status.CodeUnknownOperator:        minor,
+	status.CodeWatchdog:               minor,
 
-// These are the codes of the conditions that a member waits for before it is ready.
-const (
-	CodeAttaching Code = "attaching"
-	CodeNotFilled Code = "not-filled"
-	CodeNotReady  Code = "not-ready"
-)
+	status.CodeAttaching: quiet | waiting,
+	status.CodeNotFilled: quiet | waiting,
+	status.CodeNotReady:  quiet | waiting,
 
-// These are the codes of the findings that the function Of derives from a status.
-const (
-	codeCapacityLimited Code = "capacity-limited"
-	codeClockDisagrees  Code = "clock-disagrees"
-	codeClockOff        Code = "clock-off"
-	codeConflict        Code = "conflict"
-	codeDeletesWait     Code = "deletes-wait"
-	codeElementsHeld    Code = "elements-held"
-	codeEmptyPattern    Code = "empty-pattern"
-	codeEntriesEvicted  Code = "entries-evicted"
-	codeEntriesMissing  Code = "entries-missing"
-	codeFutureEntries   Code = "future-entries"
-	codeHandover        Code = "handover"
-	codeLayout          Code = "layout"
-	codeMapAbsent       Code = "map-absent"
-	codeMapAlone        Code = "map-alone"
-	codeMapError        Code = "map-error"
-	codeMapFull         Code = "map-full"
-	codeMapMissing      Code = "map-missing"
-	codeMapUnconfigured Code = "map-unconfigured"
-	codeMemberExpected  Code = "member-expected"
-	codeMemberReplaced  Code = "member-replaced"
-	codeMemberSilent    Code = "member-silent"
-	codeMemberStopped   Code = "member-stopped"
-	codeMemberTooSmall  Code = "member-too-small"
-	codeMissingRow      Code = "missing-row"
-	codeNoActiveHost    Code = "no-active-host"
-	codeNoBackup        Code = "no-backup"
-	codeNoExchange      Code = "no-exchange"
-	codeNoSecondHost    Code = "no-second-host"
-	codeOptionsDiffer   Code = "options-differ"
-	codeOutOfSync       Code = "out-of-sync"
-	codePath            Code = "path"
-	codeRolloutHeld     Code = "rollout-held"
-	codeSeveralActive   Code = "several-active"
-	codeSplit           Code = "split"
-	codeStaleMap        Code = "stale-map"
-	codeStateDir        Code = "state-dir"
-	codeUndoneDeletes   Code = "undone-deletes"
-	codeUnencrypted     Code = "unencrypted"
-	codeUnfit           Code = "unfit"
-)
+	status.CodeCapacityLimited: quiet,
+	status.CodeClockDisagrees:  quiet,
+	status.CodeClockOff:        plain,
+	status.CodeConflict:        quiet,
+	status.CodeDeletesWait:     quiet,
+	status.CodeElementsHeld:    quiet,
+	status.CodeEmptyPattern:    quiet,
+	status.CodeEntriesEvicted:  quiet,
+	status.CodeEntriesMissing:  quiet,
+	status.CodeFutureEntries:   quiet,
+	status.CodeHandover:        quiet | minor | redundancy,
+	status.CodeLayout:          quiet,
+	status.CodeMapAbsent:       quiet,
+	status.CodeMapAlone:        quiet,
+	status.CodeMapError:        quiet,
+	status.CodeMapFull:         plain,
+	status.CodeMapMissing:      quiet,
+	status.CodeMapUnconfigured: quiet | minor | redundancy,
+	status.CodeMemberExpected:  quiet | minor | redundancy,
+	status.CodeMemberReplaced:  quiet,
+	status.CodeMemberSilent:    quiet,
+	status.CodeMemberStopped:   quiet | minor | redundancy,
+	status.CodeMemberTooSmall:  quiet,
+	status.CodeMissingRow:      plain,
+	status.CodeNoActiveHost:    quiet | minor | redundancy,
+	status.CodeNoBackup:        quiet | minor | redundancy,
+	status.CodeNoExchange:      quiet,
+	status.CodeNoSecondHost:    quiet | minor | redundancy,
+	status.CodeOptionsDiffer:   harmless | minor,
+	status.CodeOutOfSync:       quiet,
+	status.CodePath:            quiet,
+	status.CodeRolloutHeld:     quiet,
+	status.CodeSeveralActive:   quiet | minor | redundancy,
+	status.CodeSplit:           quiet,
+	status.CodeStaleMap:        quiet,
+	status.CodeStateDir:        quiet,
+	status.CodeUndoneDeletes:   plain,
+	status.CodeUnencrypted:     harmless | quiet | minor,
+	status.CodeUnfit:           quiet,
 
-// These are the codes of the audit's findings, see CodeOf.
-const (
-	codeAudit        Code = "audit"
-	CodeMissingField Code = "missing-field"
-	codeQuestion     Code = "question"
-	codeUnsharedMap  Code = "unshared-map"
-	codeUnusedMap    Code = "unused-map"
-)
-
-var codeTraits = map[Code]trait{
-	CodeAmbiguousWrites:        harmless,
-	CodeCapabilitiesKept:       plain,
-	CodeCapabilitiesNotDropped: grave,
-	CodeConfigFile:             plain,
-	CodeCounterFell:            harmless,
-	CodeDuplicateName:          quiet,
-	CodeEndpointFailed:         grave,
-	CodeEntriesDropped:         harmless,
-	CodeEnumRenumbered:         harmless,
-	CodeEnvironment:            harmless,
-	CodeEnvironmentMistake:     plain,
-	CodeEventProgram:           plain,
-	CodeFileModes:              harmless,
-	CodeFirstRead:              harmless,
-	CodeForgottenDeletes:       plain,
-	CodeKeyringNotApplied:      plain,
-	CodeKeyringUnusable:        plain,
-	CodeKeysReleased:           harmless,
-	CodeLateScans:              harmless,
-	CodeLoadRefused:            quiet,
-	CodeMemoryLimit:            plain,
-	CodeMissedRenewals:         harmless,
-	CodeOptionConflict:         harmless,
-	CodePinnedHooks:            plain,
-	CodeProgramGone:            plain,
-	CodePurge:                  plain,
-	CodeRenumberingFailed:      grave,
-	CodeServiceManager:         plain,
-	CodeTimerIgnored:           harmless,
-	CodeTombstonesDropped:      plain,
-	CodeUnknownOperator:        plain,
-	CodeWatchdog:               plain,
-
-	CodeAttaching: quiet | waiting,
-	CodeNotFilled: quiet | waiting,
-	CodeNotReady:  quiet | waiting,
-
-	codeCapacityLimited: quiet,
-	codeClockDisagrees:  quiet,
-	codeClockOff:        plain,
-	codeConflict:        quiet,
-	codeDeletesWait:     quiet,
-	codeElementsHeld:    quiet,
-	codeEmptyPattern:    quiet,
-	codeEntriesEvicted:  quiet,
-	codeEntriesMissing:  quiet,
-	codeFutureEntries:   quiet,
-	codeHandover:        quiet,
-	codeLayout:          quiet,
-	codeMapAbsent:       quiet,
-	codeMapAlone:        quiet,
-	codeMapError:        quiet,
-	codeMapFull:         plain,
-	codeMapMissing:      quiet,
-	codeMapUnconfigured: quiet,
-	codeMemberExpected:  quiet,
-	codeMemberReplaced:  quiet,
-	codeMemberSilent:    quiet,
-	codeMemberStopped:   quiet,
-	codeMemberTooSmall:  quiet,
-	codeMissingRow:      plain,
-	codeNoActiveHost:    quiet,
-	codeNoBackup:        quiet,
-	codeNoExchange:      quiet,
-	codeNoSecondHost:    quiet,
-	codeOptionsDiffer:   harmless,
-	codeOutOfSync:       quiet,
-	codePath:            quiet,
-	codeRolloutHeld:     quiet,
-	codeSeveralActive:   quiet,
-	codeSplit:           quiet,
-	codeStaleMap:        quiet,
-	codeStateDir:        quiet,
-	codeUndoneDeletes:   plain,
-	codeUnencrypted:     harmless | quiet,
-	codeUnfit:           quiet,
-
-	codeAudit:        harmless,
-	CodeMissingField: quiet,
-	codeQuestion:     harmless | quiet,
-	codeUnsharedMap:  harmless,
-	codeUnusedMap:    harmless,
+	status.CodeAudit:        harmless,
+	status.CodeMissingField: quiet,
+	status.CodeQuestion:     harmless | quiet,
+	status.CodeUnsharedMap:  harmless,
+	status.CodeUnusedMap:    harmless,
 }
 
-func (c Code) is(t trait) bool { return codeTraits[c]&t != 0 }
+func has(f status.Finding, t trait) bool { return codeTraits[f.Code]&t != 0 }
 
-// pause is how long the board ignores further reports of an event. A counter that goes down by
-// design does so all day.
-func (c Code) pause() time.Duration {
-	if c == CodeCounterFell {
+// pauseOf returns how long the board ignores further reports of an event. A counter that goes down
+// by design does so all day.
+func pauseOf(code status.Code) time.Duration {
+	if code == status.CodeCounterFell {
 		return 24 * time.Hour
 	}
 	return 0
-}
-
-// With returns f with this code. The code is no exported field, because a release has frozen the
-// fields of Finding.
-func (c Code) With(f Finding) Finding {
-	f.code = c
-	return f
-}
-
-// CodeOf returns the code of f. A finding of the audit that was given none has that of its kind.
-func CodeOf(f Finding) Code {
-	switch {
-	case f.code != "":
-		return f.code
-	case f.Kind == MissingField:
-		return CodeMissingField
-	case f.Kind == Question:
-		return codeQuestion
-	case f.Kind == UnsharedMap:
-		return codeUnsharedMap
-	case f.Kind == UnusedMap:
-		return codeUnusedMap
-	}
-	return codeAudit
 }

@@ -9,24 +9,28 @@ import (
 
 func TestFitOfOneMapIgnoresTheOthers(t *testing.T) {
 	for name, test := range map[string]struct {
-		spoil       func(s *status.Status)
+		spoil       func(s *Facts)
 		flows, bans bool
 	}{
-		"nothing":       {func(*status.Status) {}, true, true},
-		"a missing pin": {func(s *status.Status) { s.Maps[1].Bound, s.Members[0].Lacks = false, []string{"bans"} }, true, false},
-		"a fill":        {func(s *status.Status) { s.Ready, s.NotReady = false, []string{"map bans: not filled: it waits"} }, true, false},
-		"a full map":    {func(s *status.Status) { s.Members[0].Missing = []status.Missing{{Map: "bans", Waiting: 1}} }, true, false},
-		"a difference":  {func(s *status.Status) { s.Members[1].Differ = []string{"bans"} }, true, false},
-		"a stale pin": {func(s *status.Status) {
+		"nothing":       {func(*Facts) {}, true, true},
+		"a missing pin": {func(s *Facts) { s.Maps[1].Bound, s.Members[0].Lacks = false, []string{"bans"} }, true, false},
+		"a fill":        {func(s *Facts) { s.Waits = status.Findings{{Map: "bans", Evidence: "it waits"}} }, true, false},
+		"a full map":    {func(s *Facts) { s.Members[0].Missing = []status.Missing{{Map: "bans", Waiting: 1}} }, true, false},
+		"a difference":  {func(s *Facts) { s.Members[1].Differ = []string{"bans"} }, true, false},
+		"a stale pin": {func(s *Facts) {
 			s.Members[0].Unbacked = []status.Unbacked{{Map: "bans", Why: gossip.UnbackedStale}}
 		}, true, false},
-		"an unread map":    {func(s *status.Status) { s.Maps[0].Bound = false; s.Members[0].Lacks = []string{"flows"} }, false, true},
-		"a silent seed":    {func(s *status.Status) { s.Ready, s.NotReady = false, []string{"no seed has answered"} }, false, false},
-		"no reason at all": {func(s *status.Status) { s.Ready = false }, false, false},
+		"an unread map":                 {func(s *Facts) { s.Maps[0].Bound = false; s.Members[0].Lacks = []string{"flows"} }, false, true},
+		"a silent seed":                 {func(s *Facts) { s.Waits = status.Findings{{Evidence: "no seed has answered"}} }, false, false},
+		"a reload":                      {func(s *Facts) { s.Reloading, s.Members[0].Lacks = []string{"bans"}, []string{"bans"} }, true, false},
+		"a map of this host alone":      {func(s *Facts) { s.Members[0].Alone = []string{"bans"} }, true, true},
+		"a misspelled name":             {func(s *Facts) { s.Members[0].Alone, s.Maps[1].Similar = []string{"bans"}, "ban" }, true, false},
+		"a fill that names another map": {func(s *Facts) { s.Waits = status.Findings{{Map: "bans", Evidence: "map flows: it waits"}} }, true, false},
 	} {
 		s := status.Status{Ready: true, Maps: []status.MapStatus{{Name: "flows", Bound: true}, {Name: "bans", Bound: true}},
 			Members: []status.Member{{Node: "a", Self: true, State: gossip.StateAlive}, {Node: "b", State: gossip.StateAlive}}}
-		test.spoil(&s)
+		facts := Facts{Status: s}
+		test.spoil(&facts)
 		for _, ask := range []struct {
 			maps []string
 			want bool
@@ -34,7 +38,7 @@ func TestFitOfOneMapIgnoresTheOthers(t *testing.T) {
 			{[]string{"flows"}, test.flows}, {[]string{"bans"}, test.bans}, {[]string{"flow"}, false},
 			{[]string{"flows", "bans"}, test.flows && test.bans}, {nil, test.flows && test.bans},
 		} {
-			if fit, reasons := Fit(s, ask.maps); fit != ask.want {
+			if fit, reasons := DemandFor(ask.maps).MetBy(Judge(facts)); fit != ask.want {
 				t.Errorf("with %s, the host is fit for %q: %t, because %q", name, ask.maps, fit, reasons)
 			}
 		}
@@ -43,15 +47,15 @@ func TestFitOfOneMapIgnoresTheOthers(t *testing.T) {
 
 func TestFitOfOneMapGivesOnlyItsReasons(t *testing.T) {
 	s := status.Status{Ready: true, Maps: []status.MapStatus{{Name: "flows", Bound: true}, {Name: "bans", Bound: true}},
-		Members: []status.Member{{Node: "a", Self: true, State: gossip.StateAlive, Missing: []status.Missing{{Map: "flows", Waiting: 1}, {Map: "bans", Waiting: 2}},
-			WhyNot: []string{"lacks 1 of the entries in map flows", "lacks 2 of the entries in map bans"}}}}
-	if _, reasons := Fit(s, []string{"bans"}); len(reasons) != 1 || reasons[0] != "this host lacks 2 of the entries in map bans" {
+		Members: []status.Member{{Node: "a", Self: true, State: gossip.StateAlive, Missing: []status.Missing{{Map: "flows", Waiting: 1}, {Map: "bans", Waiting: 2}}}}}
+	if _, reasons := DemandFor([]string{"bans"}).MetBy(Judge(Facts{Status: s})); len(reasons) != 1 || reasons[0] != "map bans: this host lacks 2 of the entries" {
 		t.Errorf("the reasons are %q", reasons)
 	}
 }
 
 func TestLostProgramCountsForItsMap(t *testing.T) {
-	s := status.Status{Ready: true, Maps: []status.MapStatus{{Name: "flows", Bound: true}, {Name: "bans", Bound: true, ProgramGone: true}}}
+	s := status.Status{Ready: true, Maps: []status.MapStatus{{Name: "flows", Bound: true}, {Name: "bans", Bound: true}}}
+	s = Judge(Facts{Status: s, Posted: status.Findings{ProgramGone("bans")}})
 	for _, test := range []struct {
 		demand Demand
 		want   bool
@@ -62,8 +66,14 @@ func TestLostProgramCountsForItsMap(t *testing.T) {
 		{Demand{Maps: []string{"bans"}, Program: true}, false},
 		{Demand{Maps: []string{"flows"}, Program: true}, true},
 	} {
-		if fit, reasons := test.demand.MetBy(s, nil); fit != test.want {
+		if fit, reasons := test.demand.MetBy(s); fit != test.want {
 			t.Errorf("%+v is met: %t, because %q", test.demand, fit, reasons)
 		}
+	}
+}
+
+func TestUnjudgedStatusIsNotFit(t *testing.T) {
+	if fit, _ := DemandFor(nil).MetBy(status.Status{}); fit {
+		t.Error("the zero status is fit")
 	}
 }

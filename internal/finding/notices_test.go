@@ -8,21 +8,21 @@ import (
 	"github.com/mapgossip/mapgossip/node/status"
 )
 
-// onlyNotice returns the one line of advice for a healthy member with the map m, and checks that
-// the line is a notice and changes no verdict.
-func onlyNotice(t *testing.T, m status.MapStatus) string {
+// onlyNotice returns the one line of advice for the facts, and checks that the line is a notice and
+// changes no verdict.
+func onlyNotice(t *testing.T, facts Facts) string {
 	t.Helper()
-	m.Name, m.Bound = "limits", true
-	s := status.Status{Ready: true, Healthy: true, InSync: true, Encrypted: true, Maps: []status.MapStatus{m}}
-	advice := Advice(s, now)
-	if len(advice) != 1 || !slices.Equal(Notices(s), advice) {
-		t.Fatalf("the advice is %q and the notices are %q, want the same single line", advice, Notices(s))
+	s := Judge(facts)
+	if len(s.Advice) != 1 || !slices.Equal(s.Notices, s.Advice) {
+		t.Fatalf("the advice is %q and the notices are %q, want the same single line", s.Advice, s.Notices)
 	}
-	if severe := OfStatus(s, now).With(^Severity(0)); len(severe) > 0 {
+	if severe := s.Findings.With(^status.Severity(0)); len(severe) > 0 {
 		t.Errorf("a notice has a severity: %+v", severe)
 	}
-	return advice[0]
+	return s.Advice[0]
 }
+
+func withPosted(f status.Finding) Facts { return Facts{Posted: status.Findings{f}} }
 
 // TestFirstReadNamesOnlyWhatHappened checks that each count comes with its own remedy, and that a
 // count of zero is left out.
@@ -39,7 +39,7 @@ func TestFirstReadNamesOnlyWhatHappened(t *testing.T) {
 		{status.FirstRead{Replaced: 3, Deleted: 2, Added: 1}, []string{"replaced 3 and deleted 2 of", "added 1 key ", loader, image}, nil},
 	} {
 		test.read.At = now
-		line := onlyNotice(t, status.MapStatus{FirstRead: &test.read})
+		line := onlyNotice(t, withPosted(FirstRead("limits", test.read)))
 		for _, text := range append(test.want, "map limits: ", "2026-01-01T12:00:00Z") {
 			if !strings.Contains(line, text) {
 				t.Errorf("%q is missing in: %s", text, line)
@@ -57,7 +57,8 @@ func TestFirstReadNamesOnlyWhatHappened(t *testing.T) {
 // options, fails no verdict.
 func TestDifferingOptionsAreNotice(t *testing.T) {
 	const difference = "expire is 15s on c, but 1h on a and b"
-	if line := onlyNotice(t, status.MapStatus{DifferingOptions: difference}); !strings.HasPrefix(line, "map limits: "+difference+": ") {
+	s := status.Status{Maps: []status.MapStatus{{Name: "limits", Bound: true, DifferingOptions: difference}}}
+	if line := onlyNotice(t, Facts{Status: s}); !strings.HasPrefix(line, "map limits: "+difference+": ") {
 		t.Errorf("the notice is %q", line)
 	}
 }
@@ -65,8 +66,9 @@ func TestDifferingOptionsAreNotice(t *testing.T) {
 // TestNoticeDoesNotExplainWaiting checks that a notice does not displace the advice for a member
 // that is not in sync.
 func TestNoticeDoesNotExplainWaiting(t *testing.T) {
-	s := status.Status{Ready: true, Encrypted: true, Maps: []status.MapStatus{{Name: "limits", Bound: true, FirstRead: &status.FirstRead{Added: 1}}}}
-	if advice := Advice(s, now); len(advice) != 2 || !strings.HasPrefix(advice[0], "nothing yet") {
+	facts := withPosted(FirstRead("limits", status.FirstRead{Added: 1}))
+	facts.Members = []status.Member{{Node: "b", State: "alive"}}
+	if advice := Judge(facts).Advice; len(advice) != 2 || !strings.HasPrefix(advice[0], "nothing yet") {
 		t.Errorf("the advice is %q", advice)
 	}
 }
@@ -74,12 +76,13 @@ func TestNoticeDoesNotExplainWaiting(t *testing.T) {
 // TestSettingsAreNotices checks that advice on a choice in the configuration is a notice, and that a
 // refused load is not.
 func TestSettingsAreNotices(t *testing.T) {
-	onlyNotice(t, status.MapStatus{MissesRenewals: true})
-	onlyNotice(t, status.MapStatus{CounterFell: true})
-	s := status.Status{Ready: true, InSync: true, Unshared: []string{"map ports is not replicated"},
-		Members: []status.Member{{Self: true, InSync: true, Addr: "192.0.2.1:7946"}},
-		Maps:    []status.MapStatus{{Name: "limits", Bound: true, LoadRefused: now}}}
-	advice, notices := Advice(s, now), Notices(s)
+	onlyNotice(t, withPosted(MissedRenewals("limits")))
+	onlyNotice(t, withPosted(CounterFell("limits", "a")))
+	facts := withPosted(LoadRefused("limits", now))
+	facts.Audited = status.Findings{{Code: status.CodeUnsharedMap, Evidence: "map ports is not replicated"}}
+	facts.Members = []status.Member{{Self: true, InSync: true, Addr: "192.0.2.1:7946"}}
+	s := Judge(facts)
+	advice, notices := s.Advice, s.Notices
 	faults := slices.DeleteFunc(slices.Clone(advice), func(line string) bool { return slices.Contains(notices, line) })
 	if len(notices) != 2 || len(advice) != 3 || len(faults) != 1 || !strings.Contains(faults[0], "load was refused") {
 		t.Errorf("the advice is %q and the notices are %q", advice, notices)

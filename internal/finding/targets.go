@@ -27,7 +27,7 @@ const RolloutRemedy = "correct the target, or roll back. If the change is meant,
 // rolloutHold adds a finding if this host's configuration must not be rolled out to further hosts.
 func (c *collector) rolloutHold() {
 	if c.RolloutHold != "" {
-		c.add(Finding{code: codeRolloutHeld, Kind: HeldRollout, Severity: BlocksRollout, Evidence: "a roll-out waits here, because " + c.RolloutHold, Remedy: RolloutRemedy})
+		c.add(status.Finding{Code: status.CodeRolloutHeld, Severity: status.BlocksRollout, Evidence: "a roll-out waits here, because " + c.RolloutHold, Remedy: RolloutRemedy})
 	}
 }
 
@@ -38,33 +38,26 @@ func (c *collector) patterns() {
 	for _, pattern := range c.Unmatched {
 		f := UnmatchedPattern(pattern)
 		if len(c.Maps) == 0 {
-			f.Severity |= Unfit | OutOfSync
+			f.Severity |= status.Unfit | status.OutOfSync
+		} else {
+			f.Notice = true
 		}
 		c.add(f)
 	}
 }
 
 // UnmatchedPattern returns the finding for a configured pattern of pins that matches no replicated map.
-func UnmatchedPattern(pattern string) Finding {
-	return Finding{code: codeEmptyPattern, Kind: EmptyPattern, Severity: Suspect, Evidence: "pattern " + pattern + " matches no map to replicate",
+func UnmatchedPattern(pattern string) status.Finding {
+	return status.Finding{Code: status.CodeEmptyPattern, Severity: Suspect, Evidence: "pattern " + pattern + " matches no map to replicate",
 		Remedy: "start the program that pins the maps, or correct or remove the pattern"}
 }
 
 // ProgramGone returns the finding that a kernel map has lost its last program. The map still has all
 // entries, so the host stays ready and in sync.
-func ProgramGone(mapName string) Finding {
-	return Finding{code: CodeProgramGone, Map: mapName, Kind: posted, Severity: Unfit, field: func(s *status.MapStatus) { s.ProgramGone = true },
+func ProgramGone(mapName string) status.Finding {
+	return status.Finding{Code: status.CodeProgramGone, Map: mapName, Severity: status.Unfit,
 		Evidence: "map " + mapName + ": no program uses it any longer",
 		Remedy:   "this host is not fit until you load the program again, replace the kernel map, or remove the map's item from the configuration"}
-}
-
-// lostPrograms adds a finding for each map of this host that has lost its program.
-func (c *collector) lostPrograms() {
-	for _, m := range c.Maps {
-		if m.ProgramGone {
-			c.add(ProgramGone(m.Name))
-		}
-	}
 }
 
 // staleMaps adds a finding for each map that a member replicates although its programs have
@@ -76,11 +69,11 @@ func (c *collector) staleMaps() {
 			if u.Why != gossip.UnbackedStale {
 				continue
 			}
-			f := Finding{code: codeStaleMap, Map: u.Map, Member: member.Node, Kind: StaleMap, Severity: OutOfSync,
+			f := status.Finding{Code: status.CodeStaleMap, Map: u.Map, Member: member.Node, Severity: status.OutOfSync,
 				Evidence: "map " + u.Map + ": the program on " + member.Node + " uses another kernel map of the same name",
 				Remedy:   "map " + u.Map + ": on " + member.Node + ", " + StaleRemedy}
 			if i := slices.IndexFunc(c.Maps, func(m status.MapStatus) bool { return m.Name == u.Map }); member.Self && i >= 0 {
-				f.Severity |= Unfit
+				f.Severity |= status.Unfit
 				if m := c.Maps[i]; strings.HasPrefix(m.Target, "name:") && m.OtherID != 0 {
 					f.Evidence = fmt.Sprintf("map %s: two kernel maps match %s: the agent replicates ID %d, and a program uses ID %d", u.Map, m.Target, m.ID, m.OtherID)
 					f.Remedy = "map " + u.Map + ": " + StaleRemedyFor(m.Target)

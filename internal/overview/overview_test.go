@@ -13,12 +13,12 @@ import (
 )
 
 func overviewOf(s status.Status, named ...string) Overview {
-	return Of(Judge(s, fake.Now(), nil), named)
+	return Of(fake.Judged(s), named)
 }
 
 func TestSmallClusterIsWhole(t *testing.T) {
 	s := fake.Large(finding.MaxUngrouped)
-	if o := overviewOf(s); !reflect.DeepEqual(o.Status, s) || len(o.Alike) > 0 || !slices.Equal(o.Advice, finding.Advice(s, fake.Now())) {
+	if o := overviewOf(s); !reflect.DeepEqual(o.Status, fake.Judged(s)) || len(o.Alike) > 0 {
 		t.Errorf("the overview differs from the status: %+v", o)
 	}
 }

@@ -10,11 +10,11 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
-	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/node/profile"
+	"github.com/mapgossip/mapgossip/node/status"
 	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 	testseed "github.com/mapgossip/mapgossip/test/seed"
@@ -252,11 +252,11 @@ func (s *steadyRun) missing(owner, standby *steadyHost) []*steadyFlow {
 func (s *steadyRun) wantVerdicts() {
 	s.t.Helper()
 	standby := s.hosts[1]
-	status, err := standby.Status(s.t.Context())
+	judged, err := standby.Status(s.t.Context())
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	fit, why := finding.OfStatus(status, time.Time{}).Verdict(finding.Unfit)
+	fit, why := judged.Findings.Verdict(status.Unfit)
 	ready, _ := standby.Ready(s.t.Context())
 	r := standby.RehearseOne(s.t, "n0")
 	if want := !s.tooSmall; fit != want || status.InSync != want || want && !ready || (len(r.Obstacles) == 0) != want || r.Total == 0 {

@@ -104,7 +104,7 @@ func honestPool(p *pool) (filling bool, err error) {
 				continue
 			}
 			status, err := h.agent.status()
-			if fit, _ := finding.Fit(status, nil); err == nil && (status.Ready || fit || status.InSync) {
+			if fit, _ := finding.DemandFor(nil).MetBy(status); err == nil && (status.Ready || fit || status.InSync) {
 				return true, fmt.Errorf("false ready: %s has heard of %s (%s), is missing %d of its %d entries, and says ready %t, fit %t, in sync %t",
 					h.name, m.Node, m.State, count, len(p.data), status.Ready, fit, status.InSync)
 			}
@@ -197,7 +197,7 @@ func green(p *pool) error {
 				return fmt.Errorf("false green: %s sees %s %s", h.name, m.Name, m.State)
 			}
 		}
-		if fit, _ := finding.Fit(status, nil); err != nil || !status.Ready || !fit || !status.Healthy || !status.InSync {
+		if fit, _ := finding.DemandFor(nil).MetBy(status); err != nil || !status.Ready || !fit || !status.Healthy || !status.InSync {
 			return fmt.Errorf("false alarm: %s: %s", h.name, h.agent.describe())
 		}
 	}
@@ -210,7 +210,7 @@ func (a *poolAgent) describe() string {
 	if err != nil {
 		return err.Error()
 	}
-	_, unfit := finding.Fit(status, nil)
+	_, unfit := finding.DemandFor(nil).MetBy(status)
 	text := fmt.Sprintf("in sync %t, unfit %q, unhealthy %q", status.InSync, unfit, status.Unhealthy)
 	for _, m := range status.Maps {
 		text += fmt.Sprintf(", %d entries, %d tombstones, %d refused as deleted, held back by %q", m.Entries, m.Tombstones, m.Counters.Deleted, m.HeldBackBy)

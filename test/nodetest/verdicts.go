@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // WantNoDeletes checks that no member has a tombstone. A member would have some if it had mistaken
@@ -125,20 +125,20 @@ func WantFit(t *testing.T, h *Host, unless string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if fit, reasons := finding.OfStatus(s, time.Time{}).Verdict(finding.Unfit); fit != (unless == "") || !strings.Contains(fmt.Sprint(reasons), unless) {
+	if fit, reasons := s.Findings.Verdict(status.Unfit); fit != (unless == "") || !strings.Contains(fmt.Sprint(reasons), unless) {
 		t.Errorf("%s is unfit for %q, want %q", h.Config.Node, reasons, unless)
 	}
 }
 
 // WantVerdicts checks which of the verdicts Unhealthy, NotReady, Unfit and OutOfSync a member's
 // status has: exactly those in want. One of the status's findings must contain the text.
-func WantVerdicts(t *testing.T, l *Host, want finding.Severity, text string) {
+func WantVerdicts(t *testing.T, l *Host, want status.Severity, text string) {
 	t.Helper()
 	s, err := l.Status(t.Context())
-	list := finding.OfStatus(s, time.Now())
-	fit, _ := list.Verdict(finding.Unfit)
-	var got finding.Severity
-	for severity, yes := range map[finding.Severity]bool{finding.Unhealthy: s.Healthy, finding.NotReady: s.Ready, finding.Unfit: fit, finding.OutOfSync: s.InSync} {
+	list := s.Findings
+	fit, _ := list.Verdict(status.Unfit)
+	var got status.Severity
+	for severity, yes := range map[status.Severity]bool{status.Unhealthy: s.Healthy, status.NotReady: s.Ready, status.Unfit: fit, status.OutOfSync: s.InSync} {
 		if !yes {
 			got |= severity
 		}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/internal/access"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // Generate returns the OpenAPI file for these routes. It fails if a route has no description, or a
@@ -151,6 +152,8 @@ func complete(_ string, t reflect.Type, _ reflect.StructTag, schema *openapi3.Sc
 	switch {
 	case t == reflect.TypeFor[json.RawMessage]():
 		schema.Description, schema.Nullable = anyValue, true
+	case t == reflect.TypeFor[status.Severity]():
+		*schema = *openapi3.NewArraySchema().WithItems(openapi3.NewStringSchema())
 	case t.Kind() == reflect.Uint32 || t.Kind() == reflect.Int:
 		schema.Format = "int64" // Without a format, some generators choose 32 bits with a sign.
 	case t.Kind() == reflect.Uint64:

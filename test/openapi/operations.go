@@ -119,7 +119,7 @@ func operations() map[string]operation {
 		"/debug/pprof/symbol":  {id: "getSymbols", summary: "The names of program counters, for pprof.", answer: plain},
 		"/debug/pprof/trace":   {id: "getTrace", summary: "An execution trace.", query: []parameter{seconds}, answer: binary},
 
-		"/v1/status": {id: "getStatus", summary: "The state of this member, and its view of the cluster.", answer: object(overview.Status{}),
+		"/v1/status": {id: "getStatus", summary: "The state of this member, and its view of the cluster.", answer: object(api.Status{}),
 			query: []parameter{{"within", text, "Judge only by evidence of at most this age, such as 1.5s."}, {"flush", boolean, "Read this host's kernel maps first."}}},
 		"/v1/members": {id: "listMembers", summary: "The members of the cluster.", answer: object(api.Members{})},
 		"/v1/convergence": {id: "getConvergence", summary: "What each member says of its maps and of the other members.", answer: object(api.Views{}),

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
-	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/node/status"
 	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
@@ -141,7 +141,7 @@ func TestRolesOfAll(t *testing.T) {
 		p.WantSync(t, true, "", "")
 		p.B.GiveRole(t, node.RoleActive)
 		p.WantSync(t, false, "n0", "is active for map flows, and so is another member")
-		nodetest.WantVerdicts(t, p.A, finding.OutOfSync, "more than one host is active")
+		nodetest.WantVerdicts(t, p.A, status.OutOfSync, "more than one host is active")
 		p.A.GiveRole(t, node.RoleStandby)
 		p.WantSync(t, true, "", "")
 	})

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
-	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/node/status"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
@@ -26,7 +26,7 @@ func TestUnmatchedPattern(t *testing.T) {
 			l.Up()
 		}
 		nodetest.Pass(20 * time.Second)
-		nodetest.WantVerdicts(t, a, finding.Unfit|finding.OutOfSync, nodetest.BalancerDir+"*")
+		nodetest.WantVerdicts(t, a, status.Unfit|status.OutOfSync, nodetest.BalancerDir+"*")
 		for _, l := range []*nodetest.Host{a, b} {
 			l.Kernel.AddMap(mapwatch.Shape{Target: nodetest.BalancerDir + "nat"})
 		}

@@ -10,7 +10,7 @@
 #
 # One Prometheus may scrape several clusters, even with the same job and instance, as two releases
 # of the chart on one node have. So a rule keeps all labels of a target: it joins with "ignoring"
-# and sums with "without". Only agents of earlier releases are compared with all agents of their job.
+# and sums with "without".
 #
 # Severities: critical, hosts serve different data or none: wake somebody;
 # warning, they will if it goes on: within the day; info: to know.
@@ -186,8 +186,7 @@ groups:
           description: "The map is bound, but capture has failed, or entries from the future are waiting. `mapgossip maps` has the cause and the remedy."
 
       - alert: MapgossipNoActiveHost
-        # The second part is for releases without all_standby.
-        expr: mapgossip_map_all_standby == 1 or (mapgossip_map_standby == 1 unless mapgossip_map_all_standby unless on (job, map) mapgossip_map_standby == 0)
+        expr: mapgossip_map_all_standby == 1
         for: 1m
         labels:
           severity: critical
@@ -215,7 +214,7 @@ groups:
 
       - alert: MapgossipLoadRefused
         # The window bridges the runs of an hourly feed. The gauge is for a list that nobody loads
-        # again, and for releases without the counter.
+        # again.
         expr: increase(mapgossip_loads_refused_total[90m]) > 0 or mapgossip_map_load_refused == 1
         for: 15m
         labels:
@@ -234,8 +233,7 @@ groups:
           description: "For some keys, the agent does not know yet which write came last. Meanwhile deleted entries can remain, and new entries can be missing. Either the host has no spare CPU for the agent, or a writer has stalled in the middle of a write: check the load, the steal time, and the kernel's log for 'rcu'."
 
       - alert: MapgossipCaptureLost
-        # The last part is for releases without capture_missed_found_total.
-        expr: rate(mapgossip_capture_dropped_total[5m]) + (rate(mapgossip_capture_missed_found_total[5m]) or rate(mapgossip_capture_missed_total[5m])) > 10
+        expr: rate(mapgossip_capture_dropped_total[5m]) + rate(mapgossip_capture_missed_found_total[5m]) > 10
         for: 10m
         labels:
           severity: warning
@@ -244,8 +242,7 @@ groups:
           description: "A scan finds these changes within seconds, and stamps them later than they were made. Dropped changes found the ring buffer full: give the agent more CPU. Missed changes were skipped by the kernel, as happens on preemptible kernels under load."
 
       - alert: MapgossipScansOnly
-        # The last part is for releases without cluster_info.
-        expr: mapgossip_map_info{capture="scan"} * ignoring (map, type, capture, direction, cluster_id) group_left (cluster_id) mapgossip_cluster_info and on (cluster_id, map) mapgossip_map_info{capture=~"fexit|fentry"} * ignoring (map, type, capture, direction, cluster_id) group_left (cluster_id) mapgossip_cluster_info or (mapgossip_map_info{capture="scan"} unless ignoring (map, type, capture, direction, cluster_id) mapgossip_cluster_info and on (job, map) mapgossip_map_info{capture=~"fexit|fentry"})
+        expr: mapgossip_map_info{capture="scan"} * ignoring (map, type, capture, direction, cluster_id) group_left (cluster_id) mapgossip_cluster_info and on (cluster_id, map) mapgossip_map_info{capture=~"fexit|fentry"} * ignoring (map, type, capture, direction, cluster_id) group_left (cluster_id) mapgossip_cluster_info
         for: 10m
         labels:
           severity: warning

@@ -88,9 +88,9 @@ func (m unshared) isOutputOrCode() bool {
 // "first" is the opening advice of the remedy, which ends with the configuration line that declares
 // the map local. If connections need the other host's elements, that line is never the first
 // answer: it would silence the question, and a rehearsal could wrongly say yes.
-func (m unshared) question(first, format string, args ...any) finding.Finding {
+func (m unshared) question(first, format string, args ...any) status.Finding {
 	evidence := fmt.Sprintf(format, args...)
-	f := finding.Finding{Map: m.title(), Kind: finding.UnsharedMap, Severity: finding.Suspect, Setting: localLine(m.target(), m.risky),
+	f := status.Finding{Map: m.title(), Code: status.CodeUnsharedMap, Severity: finding.Suspect, Setting: localLine(m.target(), m.risky),
 		Evidence: fmt.Sprintf("map %s (%s) %s", m.title(), m.target(), evidence)}
 	switch {
 	case m.share != "" && m.needed && m.before != "":
@@ -316,8 +316,8 @@ type Ask func(ctx context.Context, pin, name string) (status.Survey, error)
 
 // Compare returns the findings for a rehearsal with another member, and may read large maps on both
 // hosts. A nil ask stands for a member that is gone.
-func (r *Result) Compare(ctx context.Context, member string, ask Ask) (list finding.List) {
-	if len(r.Findings.OfKind(finding.Unreadable)) > 0 { // The audit must be repeated with more privileges first.
+func (r *Result) Compare(ctx context.Context, member string, ask Ask) (list status.Findings) {
+	if len(r.Findings.OfCode(finding.CodeUnreadable)) > 0 { // The audit must be repeated with more privileges first.
 		return r.Findings
 	}
 	var there status.Survey
@@ -326,16 +326,16 @@ func (r *Result) Compare(ctx context.Context, member string, ask Ask) (list find
 			return status.Survey{}, errors.New("it is not alive")
 		}
 	} else if s, err := ask(ctx, "", ""); err != nil {
-		return append(slices.Clip(r.Findings), finding.Finding{Member: member, Kind: finding.Unanswered, Severity: finding.Suspect, Evidence: fmt.Sprintf("%s does not say what its maps hold: %v", member, err)})
+		return append(slices.Clip(r.Findings), status.Finding{Member: member, Code: finding.CodeUnanswered, Severity: finding.Suspect, Evidence: fmt.Sprintf("%s does not say what its maps hold: %v", member, err)})
 	} else {
 		there = s
 	}
 	// The questions about bytes that may be host-specific rest on this host's values alone. They
 	// are removed here, and weighAll raises them again with the values of both hosts.
-	list = slices.DeleteFunc(slices.Clone(r.Findings), func(f finding.Finding) bool { return f.Kind == finding.MissingField && f.Cause != "" })
+	list = slices.DeleteFunc(slices.Clone(r.Findings), func(f status.Finding) bool { return f.Code == status.CodeMissingField && f.Cause != "" })
 	there.Suspects = slices.DeleteFunc(there.Suspects, func(s status.Suspect) bool {
 		return s.Evidence == unusedEvidence && slices.Contains(r.ofDaemons, s.Map) ||
-			slices.ContainsFunc(list, func(f finding.Finding) bool {
+			slices.ContainsFunc(list, func(f status.Finding) bool {
 				return f.Map == s.Map && len(s.Settings) > 0 && slices.Equal(f.Answers, s.Settings)
 			})
 	})
@@ -343,14 +343,14 @@ func (r *Result) Compare(ctx context.Context, member string, ask Ask) (list find
 		list = append(list, r.setup.weighAll(ctx, m, member, there.Suspects, ask)...)
 		for _, s := range there.Suspects {
 			if s.Map == m.Name && len(s.Settings) == 0 {
-				list = append(list, finding.Finding{Map: s.Map, Member: member, Kind: finding.Unanswered, Severity: finding.Suspect, Evidence: "on " + member + ", map " + s.Map + " " + s.Evidence})
+				list = append(list, status.Finding{Map: s.Map, Member: member, Code: finding.CodeUnanswered, Severity: finding.Suspect, Evidence: "on " + member + ", map " + s.Map + " " + s.Evidence})
 			}
 		}
 	}
 	for _, m := range r.others {
 		if f, found := r.compare(ctx, m, member, slices.Contains(there.Shared, m.target()), ask); found {
 			f.Member = member
-			list = append(slices.DeleteFunc(list, func(o finding.Finding) bool { return o.Evidence == m.asked }), f)
+			list = append(slices.DeleteFunc(list, func(o status.Finding) bool { return o.Evidence == m.asked }), f)
 		}
 	}
 	return list
@@ -376,7 +376,7 @@ func (s Setup) carriedBytes(m unshared, shape mapwatch.Shape, uses []code.Use) (
 }
 
 // compare returns a finding unless a map is equal on both hosts, or local on both.
-func (r *Result) compare(ctx context.Context, m unshared, member string, sharedThere bool, ask Ask) (f finding.Finding, found bool) {
+func (r *Result) compare(ctx context.Context, m unshared, member string, sharedThere bool, ask Ask) (f status.Finding, found bool) {
 	if sharedThere {
 		f = m.question("", "is replicated on %s, and not here", member)
 		f.Setting = ""

@@ -58,7 +58,7 @@ func (a *agent) onHost(lan0 int) Setup {
 }
 
 // compareWith returns what keeps a rehearsal on one host from saying yes about another.
-func compareWith(t *testing.T, here, there Setup) finding.List {
+func compareWith(t *testing.T, here, there Setup) status.Findings {
 	r, _ := Run(t.Context(), here)
 	return r.Compare(t.Context(), "there", func(ctx context.Context, pin, name string) (status.Survey, error) {
 		return Answer(ctx, there, pin, name)
@@ -168,7 +168,7 @@ func TestRehearsalsAgree(t *testing.T) {
 	a, here := withSettings(t, 3, words(100, 200), nil)
 	b, there := withSettings(t, 8, words(100, 201), nil)
 	a.flows.SetUses(code.Use{Member: code.Member{Bytes: 4}, Does: code.Escapes}, code.Use{Member: code.Member{At: 4, Bytes: 4}, Does: code.StoresUnknown})
-	var first finding.List
+	var first status.Findings
 	for round := range uint32(10) {
 		for i := range uint32(5) {
 			if err := b.flows.Write(words(100+round, 100+i), words(8, 100+i), 0); err != nil {
@@ -366,7 +366,7 @@ func TestGuessedInterface(t *testing.T) {
 			t.Fatal(err)
 		}
 		r, _ := Run(t.Context(), a.onHost(7))
-		if list := r.Findings.OfKind(finding.MissingField); len(list) != want || want > 0 && !strings.Contains(list[0].Remedy, Setup{}.rerun()) {
+		if list := r.Findings.OfCode(status.CodeMissingField); len(list) != want || want > 0 && !strings.Contains(list[0].Remedy, Setup{}.rerun()) {
 			t.Errorf("%s: %q", member, list.Lines())
 		}
 	}

@@ -79,7 +79,7 @@ func (a *agent) addCounter() {
 		SetUses(code.Use{Member: code.Member{Bytes: 4}, Does: code.GoesRound, First: 1024, Last: 65535})
 }
 
-func (a *agent) audit(t *testing.T) (finding.List, error) {
+func (a *agent) audit(t *testing.T) (status.Findings, error) {
 	t.Helper()
 	setup, ok := OfAgent(a, hosttest.View, a.configured, a.maps)
 	if !ok {
@@ -108,31 +108,31 @@ func TestRun(t *testing.T) {
 		program  func(*agent)
 		options  option.MapOptions
 		pattern  bool
-		kind     finding.Kind // kind is 0 if there is no finding.
-		severity finding.Severity
+		kind     status.Code // kind is 0 if there is no finding.
+		severity status.Severity
 		says     string
 	}{
-		"a time":                     {program: clock, kind: finding.MissingField, severity: finding.Harmful, says: "do not account for that: add value[0:8]: time"},
+		"a time":                     {program: clock, kind: status.CodeMissingField, severity: finding.Harmful, says: "do not account for that: add value[0:8]: time"},
 		"a time with a field":        {program: clock, options: option.MapOptions{Fields: "value[0:8]: time"}},
 		"a time with a field of all": {program: clock, options: option.MapOptions{Fields: "value[0:8]: time"}, pattern: true},
-		"a time that is only stored": {program: func(a *agent) { a.flows.SetUses(use(code.StoresClock)) }, kind: finding.MissingField, severity: finding.Suspect},
+		"a time that is only stored": {program: func(a *agent) { a.flows.SetUses(use(code.StoresClock)) }, kind: status.CodeMissingField, severity: finding.Suspect},
 		"a duration": {program: func(a *agent) { a.flows.SetUses(use(code.IsDuration)) }, options: option.MapOptions{Fields: "value[0:8]: time"},
-			kind: finding.WrongField, severity: finding.Harmful, says: "remove that field"},
+			kind: finding.CodeWrongField, severity: finding.Harmful, says: "remove that field"},
 		"a link from local bytes": {program: func(*agent) {}, options: option.MapOptions{Fields: "value[0:4]: local confirmed", Keeps: "flows=value[0:8]"},
-			kind: finding.WrongField, severity: finding.Harmful, says: "other hosts get zeros"},
+			kind: finding.CodeWrongField, severity: finding.Harmful, says: "other hosts get zeros"},
 		"a link from bytes with a flag":   {program: func(*agent) {}, options: option.MapOptions{Fields: "value[0:8]: local bits 62-63", Keeps: "flows=value[0:4]+key[0:4]"}},
 		"a link from initial bytes":       {program: func(*agent) {}, options: option.MapOptions{Fields: "value[0:4]: local initial", Keeps: "flows=value[0:8]"}},
-		"a timer":                         {program: timer, kind: finding.MissingTimer, severity: finding.Suspect, says: "ends none: add idle-timeout"},
-		"a timer that deletes nothing":    {program: otherTimer, kind: finding.MissingTimer},
-		"a timer in an array":             {program: otherTimer, mapType: mapwatch.TypeArray, kind: finding.MissingTimer},
+		"a timer":                         {program: timer, kind: finding.CodeMissingTimer, severity: finding.Suspect, says: "ends none: add idle-timeout"},
+		"a timer that deletes nothing":    {program: otherTimer, kind: finding.CodeMissingTimer},
+		"a timer in an array":             {program: otherTimer, mapType: mapwatch.TypeArray, kind: finding.CodeMissingTimer},
 		"a timer with the option":         {program: timer, options: option.MapOptions{Timer: time.Hour}},
-		"a timer that is not implied":     {program: timer, options: option.MapOptions{IdleTimeout: time.Hour}, kind: finding.MissingTimer, severity: finding.Suspect, says: "add timer=1h"},
+		"a timer that is not implied":     {program: timer, options: option.MapOptions{IdleTimeout: time.Hour}, kind: finding.CodeMissingTimer, severity: finding.Suspect, says: "add timer=1h"},
 		"another timer with idle-timeout": {program: otherTimer, options: option.MapOptions{IdleTimeout: time.Hour}},
-		"a second table":                  {program: (*agent).addReverse, kind: finding.UnsharedMap, severity: finding.Harmful, says: "map reverse (" + dir + "reverse) has state"},
-		"an excluded table":               {program: (*agent).addReverse, options: option.MapOptions{Exclude: "reverse"}, pattern: true, kind: finding.UnsharedMap, severity: finding.Suspect},
-		"a port counter":                  {program: (*agent).addCounter, kind: finding.UnnamedAllocator, severity: finding.Harmful, says: "up in " + dir + "next, and no map names it in free: "},
+		"a second table":                  {program: (*agent).addReverse, kind: status.CodeUnsharedMap, severity: finding.Harmful, says: "map reverse (" + dir + "reverse) has state"},
+		"an excluded table":               {program: (*agent).addReverse, options: option.MapOptions{Exclude: "reverse"}, pattern: true, kind: status.CodeUnsharedMap, severity: finding.Suspect},
+		"a port counter":                  {program: (*agent).addCounter, kind: finding.CodeUnnamedAllocator, severity: finding.Harmful, says: "up in " + dir + "next: name that map in the option free"},
 		"a named port counter":            {program: (*agent).addCounter, options: option.MapOptions{Free: dir + "next=key[0:4] from 1024 to 65535"}},
-		"no program":                      {program: func(a *agent) { a.Unload(dir + "flows") }, kind: finding.UnusedMap, severity: finding.Harmful},
+		"no program":                      {program: func(a *agent) { a.Unload(dir + "flows") }, kind: status.CodeUnusedMap, severity: finding.Harmful},
 	} {
 		t.Run(name, func(t *testing.T) {
 			a := newAgent(test.mapType)
@@ -142,11 +142,11 @@ func TestRun(t *testing.T) {
 			a.configured[0].MapOptions = test.options
 			test.program(a)
 			list, err := a.audit(t)
-			if err != nil || len(list) != min(1, int(test.kind)) {
+			if err != nil || len(list) != min(1, len(test.kind)) {
 				t.Fatalf("%+v, %v", list, err)
 			}
 			for _, f := range list {
-				if f.Kind != test.kind || f.Severity != test.severity || !strings.Contains(f.String(), test.says) {
+				if f.Code != test.kind || f.Severity != test.severity || !strings.Contains(f.String(), test.says) {
 					t.Errorf("%+v: %s", f, f)
 				}
 			}
@@ -162,7 +162,7 @@ func TestRunKeptTimer(t *testing.T) {
 	a.flows.SetUses(deletesByTimer)
 	a.configured = append(a.configured, option.MapConfig{Name: "keeper", Target: dir + "keeper", MapOptions: option.MapOptions{Keeps: "flows=value"}})
 	a.maps = append(a.maps, status.MapStatus{Name: "keeper", Target: dir + "keeper"})
-	if list, err := a.audit(t); err != nil || len(list) != 1 || list[0].Kind != finding.MissingTimer || list[0].Severity != 0 {
+	if list, err := a.audit(t); err != nil || len(list) != 1 || list[0].Code != finding.CodeMissingTimer || list[0].Severity != 0 {
 		t.Errorf("%+v, %v", list, err)
 	}
 }
@@ -178,7 +178,7 @@ func TestRunUnshared(t *testing.T) {
 		shape      mapwatch.Shape
 		key, value layout.Layout
 		uses       []code.Use
-		severity   finding.Severity
+		severity   status.Severity
 	}{
 		"connections with a timer":    {value: timerValue, uses: []code.Use{deletesByTimer}, severity: finding.Harmful},
 		"limits that a timer resets":  {value: timerValue, uses: []code.Use{use(code.Adds)}},
@@ -197,7 +197,7 @@ func TestRunUnshared(t *testing.T) {
 			m.SetLayouts(test.key, test.value)
 			m.SetUses(append(test.uses, code.Use{Member: code.Member{Key: true, Bytes: 8}, Does: code.Inserts}, use(code.Reads))...)
 			list, err := a.audit(t)
-			if err != nil || len(list) != 1 || list[0].Kind != finding.UnsharedMap || list[0].Severity != cmp.Or(test.severity, finding.Suspect) {
+			if err != nil || len(list) != 1 || list[0].Code != status.CodeUnsharedMap || list[0].Severity != cmp.Or(test.severity, finding.Suspect) {
 				t.Fatalf("%+v, %v", list, err)
 			}
 			// The setting resolves the finding. A pattern that excludes the map leaves a question.
@@ -224,7 +224,7 @@ func TestRunProfile(t *testing.T) {
 	a := newAgent("")
 	a.configured[0].Profile = "katran"
 	a.addReverse()
-	if list, err := a.audit(t); err != nil || len(list) != 1 || list[0].Kind != finding.UnsharedMap || list[0].Severity != finding.Suspect {
+	if list, err := a.audit(t); err != nil || len(list) != 1 || list[0].Code != status.CodeUnsharedMap || list[0].Severity != finding.Suspect {
 		t.Errorf("%+v, %v", list, err)
 	}
 }
@@ -236,38 +236,34 @@ func TestRunWithoutPrivilege(t *testing.T) {
 	a.flows.SetUses(use(code.StoresClock))
 	a.usesErr = mapwatch.ErrPermission
 	a.Unload(dir + "flows")
-	if list, err := a.audit(t); !errors.Is(err, mapwatch.ErrPermission) || len(list) != 2 || list[0].Kind != finding.UnusedMap || list[1].Kind != finding.Unreadable {
+	if list, err := a.audit(t); !errors.Is(err, mapwatch.ErrPermission) || len(list) != 2 || list[0].Code != status.CodeUnusedMap || list[1].Code != finding.CodeUnreadable {
 		t.Errorf("%+v, %v", list, err)
 	}
 }
 
-// TestOfAgentFields checks that OfAgent takes the fields from a map's status if /v1/config has none.
+// TestOfAgentFields checks that OfAgent compares the configured fields with the programs.
 func TestOfAgentFields(t *testing.T) {
 	clock := []code.Use{use(code.StoresClock), use(code.ComparesClock)}
 	for _, test := range []struct {
 		fields string
 		uses   []code.Use
-		want   finding.Kind // want is 0 if there is no finding.
+		want   status.Code // want is "" if there is no finding.
 	}{
-		{"value[0:8]: time", clock, 0},
-		{"value[0:8]: local bits 6-63 initial", clock[:1], 0},
-		{"key[0:4]: interface\nvalue[0:8]: time jiffies/256", clock[1:], 0},
-		{"key[0:4]: interface\nvalue[8:16]: count", clock, finding.MissingField},
-		{"value[8:12]: time s when value[12:13]=1\nvalue[8:12]: interface when value[12:13]=2", clock, finding.MissingField},
-		{"value[0:8]: time", []code.Use{use(code.IsDuration)}, finding.WrongField},
+		{"value[0:8]: time", clock, ""},
+		{"value[0:8]: local bits 6-63 initial", clock[:1], ""},
+		{"key[0:4]: interface\nvalue[0:8]: time jiffies/256", clock[1:], ""},
+		{"key[0:4]: interface\nvalue[8:16]: count", clock, status.CodeMissingField},
+		{"value[8:12]: time s when value[12:13]=1\nvalue[8:12]: interface when value[12:13]=2", clock, status.CodeMissingField},
+		{"value[0:8]: time", []code.Use{use(code.IsDuration)}, finding.CodeWrongField},
 	} {
-		parsed := option.Parse(option.MapConfig{MapOptions: option.MapOptions{Fields: test.fields}})
-		compiled, err := schema.Compile(parsed.FieldList, schema.Type{Bytes: 8}, schema.Type{Bytes: 16})
-		if err = errors.Join(parsed.Err, err); err != nil {
-			t.Fatal(err)
-		}
 		a := newAgent("")
 		m := a.AddMap(mapwatch.Shape{Target: dir + "wide", ValueBytes: 16})
 		m.SetUses(test.uses...)
-		a.maps = []status.MapStatus{{Name: "wide", Target: dir + "wide", ID: m.Shape().ID, Bound: true, Fields: compiled.String()}}
+		a.maps = []status.MapStatus{{Name: "wide", Target: dir + "wide", ID: m.Shape().ID, Bound: true}}
+		a.configured = []option.MapConfig{{Name: "wide", Target: dir + "wide", MapOptions: option.MapOptions{Fields: test.fields}}}
 		list, err := a.audit(t)
-		if err != nil || len(list) != min(1, int(test.want)) || len(list.OfKind(test.want)) != len(list) {
-			t.Errorf("%s: %+v, %v", compiled, list, err)
+		if err != nil || len(list) != min(1, len(test.want)) || len(list.OfCode(test.want)) != len(list) {
+			t.Errorf("%s: %+v, %v", test.fields, list, err)
 		}
 	}
 }
@@ -334,7 +330,7 @@ func TestGuessNamesItsAnswer(t *testing.T) {
 		a.usesErr, a.configured[0].Fields = mapwatch.ErrPermission, fields
 		a.flows.SetLayouts(layout.Layout{}, layout.Layout{Kind: layout.Struct, Bytes: 8, Fields: []layout.Field{{Name: "ifindex", Layout: schema.NumberOf(4)}}})
 		list, _ := a.audit(t)
-		if list = list.OfKind(finding.MissingField); len(list) != want || want > 0 && !strings.Contains(list[0].Remedy, "If it says yes, add '"+answer+"'") {
+		if list = list.OfCode(status.CodeMissingField); len(list) != want || want > 0 && !strings.Contains(list[0].Remedy, "If it says yes, add '"+answer+"'") {
 			t.Errorf("fields %q: %q", fields, list.Lines())
 		}
 	}

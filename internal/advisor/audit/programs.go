@@ -13,11 +13,12 @@ import (
 	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // unusedMaps returns a finding for each replicated map that no program uses. Unused maps that may
 // hold a daemon's own state are listed in ofDaemons instead.
-func (s Setup) unusedMaps(programs []mapwatch.Program, in reach, pins map[uint32]string) (list finding.List, ofDaemons []string) {
+func (s Setup) unusedMaps(programs []mapwatch.Program, in reach, pins map[uint32]string) (list status.Findings, ofDaemons []string) {
 	// These sets have the IDs and the names of the maps that programs use.
 	used := make(map[uint32]bool)
 	names := make(map[string]bool)
@@ -55,7 +56,7 @@ func (s Setup) unusedMaps(programs []mapwatch.Program, in reach, pins map[uint32
 			ofDaemons = append(ofDaemons, m.Name)
 			continue
 		}
-		f := finding.Finding{Map: m.Name, Kind: finding.UnusedMap, Severity: finding.Harmful, Evidence: "no program uses map " + m.Name, Remedy: "load yours"}
+		f := status.Finding{Map: m.Name, Code: status.CodeUnusedMap, Severity: finding.Harmful, Evidence: "no program uses map " + m.Name, Remedy: "load yours"}
 		if by, stale := replaced[m.shape.ID]; stale && !option.HasInner(m.MapConfig) {
 			f.Evidence += fmt.Sprintf(", and program %s uses another kernel map of the same name (id %d)", by.Program, by.ID)
 			f.Remedy = finding.StaleRemedy
@@ -100,7 +101,7 @@ func (s Setup) hasSessions(of unshared, replicated []uint32) bool {
 // unnamedAllocators returns a finding for each queue or port counter that no option free names,
 // although programs allocate from it for elements of the replicated maps. It also returns the IDs
 // of those maps.
-func (s Setup) unnamedAllocators(programs []mapwatch.Program, pins map[uint32]string, uses []code.Use) (list finding.List, ids []uint32) {
+func (s Setup) unnamedAllocators(programs []mapwatch.Program, pins map[uint32]string, uses []code.Use) (list status.Findings, ids []uint32) {
 	// sources has, by map ID, the use that suggests that programs allocate from the map. A queue's
 	// type alone does not show that.
 	sources := make(map[uint32]code.Use)
@@ -159,7 +160,7 @@ func (s Setup) isUnconfirmedLocal(member code.Member) bool {
 
 // allocatorFinding returns the finding about an allocator that the configuration lacks. Its setting
 // is a line of the option free, with a placeholder for the port.
-func allocatorFinding(program, target string, u code.Use) finding.Finding {
+func allocatorFinding(program, target string, u code.Use) status.Finding {
 	does := "counts ports up in " + target
 	setting := "free: " + target + "=PORT"
 	switch u.Does {
@@ -170,8 +171,8 @@ func allocatorFinding(program, target string, u code.Use) finding.Finding {
 	case code.GoesBetween:
 		setting += fmt.Sprintf(" from %s to %s at %s of KEY", u.From, u.To, u.Member)
 	}
-	return finding.Finding{Kind: finding.UnnamedAllocator, Severity: finding.Harmful, Setting: setting, Answers: []string{setting, localLine(target, true)},
-		Evidence: fmt.Sprintf("new connections may get ports in use: program %s %s", program, does), Remedy: "'mapgossip suggest' proposes that"}
+	return status.Finding{Code: finding.CodeUnnamedAllocator, Severity: finding.Harmful, Setting: setting, Answers: []string{setting, localLine(target, true)},
+		Evidence: fmt.Sprintf("new connections may get ports in use: program %s %s", program, does), Remedy: "name that map in the option free, as 'mapgossip suggest' proposes"}
 }
 
 // targetOf returns a target for a kernel map: its pin, if Setup.pins finds one.

@@ -37,7 +37,7 @@ func Answer(ctx context.Context, s Setup, pin, name string) (answer status.Surve
 		}
 	}
 	r, _ := Run(ctx, s) // If the code cannot be read, the sampled elements still give evidence.
-	for _, f := range r.Findings.OfKind(finding.UnusedMap).With(finding.Harmful) {
+	for _, f := range r.Findings.OfCode(status.CodeUnusedMap).With(finding.Harmful) {
 		answer.Suspects = append(answer.Suspects, status.Suspect{Map: f.Map, Evidence: unusedEvidence})
 	}
 	if !r.hidesInner {
@@ -48,7 +48,7 @@ func Answer(ctx context.Context, s Setup, pin, name string) (answer status.Surve
 			answer.Suspects = append(answer.Suspects, status.Suspect{Map: name, Evidence: unusedEvidence})
 		}
 	}
-	for _, f := range append(r.Findings.OfKind(finding.MissingField), r.guesses...) {
+	for _, f := range append(r.Findings.OfCode(status.CodeMissingField), r.guesses...) {
 		answer.Suspects = append(answer.Suspects, status.Suspect{Map: f.Map, Evidence: strings.TrimPrefix(f.Evidence, "map "+f.Map+": "), Settings: f.Answers})
 	}
 	return answer, ctx.Err()

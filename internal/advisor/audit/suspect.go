@@ -26,8 +26,8 @@ const probeMark = " of map "
 
 // suspectBytes returns a finding that asks about bytes of a map. Each answer is a configuration
 // line that resolves it.
-func suspectBytes(mapName, evidence string, answers []string) finding.Finding {
-	return finding.Finding{Map: mapName, Kind: finding.MissingField, Severity: finding.Suspect, Evidence: "map " + mapName + ": " + evidence,
+func suspectBytes(mapName, evidence string, answers []string) status.Finding {
+	return status.Finding{Map: mapName, Code: status.CodeMissingField, Severity: finding.Suspect, Evidence: "map " + mapName + ": " + evidence,
 		Remedy: "add " + strings.Join(answers, ", or "), Setting: answers[0], Answers: answers}
 }
 
@@ -36,7 +36,7 @@ const unaccounted = ", and the map's 'fields' do not account for that"
 // missingField returns the finding about bytes that may be host-specific, such as a timestamp, and
 // that the option fields does not declare. answers are the configuration lines to offer. If answers
 // is nil, the finding recommends no setting and leaves the choice to the user.
-func (m Map) missingField(f sample.Advised, answers []string) finding.Finding {
+func (m Map) missingField(f sample.Advised, answers []string) status.Finding {
 	either := sample.Answers(f)
 	if answers != nil {
 		either = answers
@@ -106,7 +106,7 @@ func (s Setup) answerProbe(ctx context.Context, probe, mapName string) (status.S
 
 // weigh returns the finding about bytes that may be host-specific, or nil if the values on both
 // hosts leave no question.
-func (s Setup) weigh(ctx context.Context, m Map, f sample.Advised, ask Ask) finding.List {
+func (s Setup) weigh(ctx context.Context, m Map, f sample.Advised, ask Ask) status.Findings {
 	probe := sample.Probe(m.sampler.Samples(), f)
 	o := s.examine(ctx, m, probe, false)
 	own := true
@@ -132,11 +132,11 @@ func (s Setup) weigh(ctx context.Context, m Map, f sample.Advised, ask Ask) find
 	if o.Values == "" && found.Severity == finding.Suspect {
 		found.Remedy = "rehearse again with traffic that fills the map; or look the bytes up in the program's source, and " + found.Remedy
 	}
-	return finding.List{found}
+	return status.Findings{found}
 }
 
 // weighAll returns the findings about the bytes of a map that this host or the other member suspects.
-func (s Setup) weighAll(ctx context.Context, m Map, member string, theirs []status.Suspect, ask Ask) (list finding.List) {
+func (s Setup) weighAll(ctx context.Context, m Map, member string, theirs []status.Suspect, ask Ask) (list status.Findings) {
 	all := m.sampler.Suspects()
 	for _, their := range theirs {
 		if their.Map != m.Name || len(their.Settings) == 0 {
@@ -168,9 +168,9 @@ func (s Setup) weighAll(ctx context.Context, m Map, member string, theirs []stat
 // configuration line such as "value: same". It prepends that line to the answers of each finding.
 // It does so only if there are several findings, and the first answer to each either declares the
 // bytes the same on all hosts or confirms a field that is already local.
-func (m Map) offerOneLine(list finding.List, part string) {
+func (m Map) offerOneLine(list status.Findings, part string) {
 	whole := schema.Field{Name: part, Kind: schema.Same}
-	var about []*finding.Finding
+	var about []*status.Finding
 	for i, f := range list {
 		if !strings.HasPrefix(f.Evidence, "map "+m.Name+": "+part) {
 			continue

@@ -9,12 +9,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/host"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node/option"
+	"github.com/mapgossip/mapgossip/node/status"
 	_ "github.com/mapgossip/mapgossip/test/raceproc"
 )
 
@@ -133,7 +133,7 @@ func TestTimeByNameAlone(t *testing.T) {
 		Fields: []layout.Field{{Name: "since", Layout: short}, {Name: "seconds", Offset: 32, Layout: short}}})
 	s, _ = OfAgent(a, s.NewView, a.configured, a.maps)
 	r, err := Run(t.Context(), s)
-	offersTime := func(f finding.Finding) bool { return strings.Contains(f.Remedy, "'value.since: time s'") }
+	offersTime := func(f status.Finding) bool { return strings.Contains(f.Remedy, "'value.since: time s'") }
 	if err != nil || !slices.ContainsFunc(r.Findings, offersTime) {
 		t.Errorf("got %v and %v, want an offer of the kind time", r.Findings, err)
 	}

@@ -8,7 +8,6 @@ import (
 
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
-	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/throttle"
 	"github.com/mapgossip/mapgossip/node/status"
 )
@@ -158,7 +157,7 @@ func (r *run) awaitBehind(ctx context.Context) error {
 // awaitHealthy waits for this host to become healthy and ready, which takes a moment after a
 // reload. It does not wait if an obstacle has already decided a rehearsal.
 func (r *run) awaitHealthy(ctx context.Context) error {
-	unwell := func() bool { return len(r.host.Findings.With(finding.Unhealthy|finding.NotReady)) > 0 }
+	unwell := func() bool { return len(r.host.Findings.With(status.Unhealthy|status.NotReady)) > 0 }
 	for _, t := range r.tallies {
 		if len(t.ends) > 0 || !unwell() {
 			return nil

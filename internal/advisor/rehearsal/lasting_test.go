@@ -8,7 +8,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
-	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // TestObstaclesMustLast checks that an obstacle that clears within seconds does not fail a
@@ -57,7 +57,7 @@ func TestObstaclesMustLast(t *testing.T) {
 		}},
 		"a host that is not healthy after a reload": {"10 of 10 entries", func(v *fakeView, _ *fakeMap, elapsed time.Duration) {
 			if v.host.Findings = nil; elapsed < slow {
-				v.host.Findings = finding.List{{Severity: finding.Unhealthy, Evidence: "elements differ"}}
+				v.host.Findings = status.Findings{{Severity: status.Unhealthy, Evidence: "elements differ"}}
 			}
 		}},
 		"a copy that a cleanup deletes each second": {"9 of 10 entries; 1 removed flows", func(_ *fakeView, m *fakeMap, elapsed time.Duration) {

@@ -47,7 +47,7 @@ type tally struct {
 	status.Rehearsal
 	member    gossip.Member
 	summaries []gossip.MapView
-	findings  finding.List
+	findings  status.Findings
 	ends      map[cause]int // ends counts the connections that each cause would break.
 	// moot counts the connections that are ignored because they refer to a table row that no
 	// failover needs, such as a removed backend.
@@ -106,7 +106,7 @@ func Run(ctx context.Context, view View, members []gossip.Member) (list []status
 	if err != nil {
 		return nil, err
 	}
-	for _, f := range r.audited.Findings.OfKind(finding.UnusedMap).With(finding.Harmful) {
+	for _, f := range r.audited.Findings.OfCode(status.CodeUnusedMap).With(finding.Harmful) {
 		r.unused[f.Map] = true
 	}
 	// This member also reports the maps that its programs have replaced by another kernel map. The

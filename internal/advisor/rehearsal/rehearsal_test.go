@@ -34,7 +34,7 @@ type fakeView struct {
 	remote    map[string][]crdt.Entry // remote has the entries that Differing returns.
 	queryErr  error
 	surveyErr error
-	findings  finding.List
+	findings  status.Findings
 
 	reads      int
 	maxLookups int         // maxLookups is the most lookups in one Read.
@@ -207,7 +207,7 @@ func TestObstacles(t *testing.T) {
 			v.lacks, v.sizes = []string{"acl"}, map[string]int{"acl": 7, "flows": 10}
 		}},
 		{"0 of 10 entries; 10 program flows", "is an old pin", func(v *fakeView, _ *fakeMap) {
-			v.findings = finding.List{{Map: "flows", Kind: finding.UnusedMap, Severity: finding.Harmful}}
+			v.findings = status.Findings{{Map: "flows", Code: status.CodeUnusedMap, Severity: finding.Harmful}}
 		}},
 		{"0 of 10 entries; 10 direction flows", "gets no entries", func(_ *fakeView, m *fakeMap) { m.Direction = option.DirectionSend }},
 		{"10 of 10 entries; 0 direction flows", "no other host keeps", func(v *fakeView, _ *fakeMap) { v.there.Unbacked = map[string]string{"flows": gossip.UnbackedDeaf} }},
@@ -353,14 +353,14 @@ func TestSelect(t *testing.T) {
 func TestFindings(t *testing.T) {
 	v := newView()
 	v.add(t, "flows", 10, "")
-	v.findings = finding.List{
-		{Map: "flows", Kind: finding.MissingField, Severity: finding.Harmful, Setting: "value.seen: time"},
-		{Map: "flows", Kind: finding.MissingField, Severity: finding.Harmful, Setting: "key.port: interface"},
-		{Map: "flows", Kind: finding.MissingTimer, Severity: finding.Suspect, Evidence: "timer"},
-		{Map: "flows", Kind: finding.Expiry, Evidence: "harmless"},
-		{Map: "reverse", Kind: finding.UnsharedMap, Severity: finding.Harmful, Evidence: "unshared"},
-		{Kind: finding.UnnamedAllocator, Severity: finding.Harmful, Evidence: "ports", Setting: "free: next=PORT"},
-		{Kind: 200, Severity: finding.Suspect, Evidence: "a new kind"},
+	v.findings = status.Findings{
+		{Map: "flows", Code: status.CodeMissingField, Severity: finding.Harmful, Setting: "value.seen: time"},
+		{Map: "flows", Code: status.CodeMissingField, Severity: finding.Harmful, Setting: "key.port: interface"},
+		{Map: "flows", Code: finding.CodeMissingTimer, Severity: finding.Suspect, Evidence: "timer"},
+		{Map: "flows", Code: status.CodeOptionConflict, Evidence: "harmless"},
+		{Map: "reverse", Code: status.CodeUnsharedMap, Severity: finding.Harmful, Evidence: "unshared"},
+		{Code: finding.CodeUnnamedAllocator, Severity: finding.Harmful, Evidence: "ports", Setting: "free: next=PORT"},
+		{Code: "new", Severity: finding.Suspect, Evidence: "a new kind"},
 	}
 	got, r := v.summary(t)
 	if want := "10 of 10 entries; 0 free; 0 fields flows; 0 unshared reverse; ? timer flows; ? other"; got != want {
@@ -369,11 +369,15 @@ func TestFindings(t *testing.T) {
 	if !strings.Contains(r.Obstacles[0].Text, "ports. Add free: next=PORT to") || !strings.Contains(r.Obstacles[1].Text, ": value.seen: time, key.port: interface: ") {
 		t.Errorf("%+v", r.Obstacles)
 	}
-	if hosts := []status.Rehearsal{r}; AddFindings(hosts, v.findings, v.host.Maps) {
-		t.Errorf("added twice: %+v", hosts)
+	obstacles, questions := len(r.Obstacles), len(r.Questions)
+	Revise(&r, v.findings, v.host.Maps)
+	if len(r.Obstacles) != obstacles || len(r.Questions) != questions {
+		t.Errorf("added twice: %+v", r)
 	}
-	if hosts := []status.Rehearsal{{OK: true}}; !AddFindings(hosts, v.findings, v.host.Maps) || hosts[0].OK || len(hosts[0].Obstacles) != 3 {
-		t.Errorf("%+v", hosts)
+	unaudited := status.Rehearsal{OK: true}
+	Revise(&unaudited, v.findings, v.host.Maps)
+	if unaudited.OK || len(unaudited.Obstacles) != 3 {
+		t.Errorf("%+v", unaudited)
 	}
 }
 
@@ -397,7 +401,7 @@ func TestNoEvidence(t *testing.T) {
 		"1 of 1 entries; ? member": func(v *fakeView) { v.add(t, "flows", 1, ""); v.surveyErr = gossip.ErrNotAlive },
 		"0 of 0 entries; 0 program flows; ? empty": func(v *fakeView) {
 			v.add(t, "flows", 0, "")
-			v.findings = finding.List{{Map: "flows", Kind: finding.UnusedMap, Severity: finding.Harmful}}
+			v.findings = status.Findings{{Map: "flows", Code: status.CodeUnusedMap, Severity: finding.Harmful}}
 		},
 	} {
 		v := newView()
@@ -405,9 +409,5 @@ func TestNoEvidence(t *testing.T) {
 		if got, _ := v.summary(t); got != want {
 			t.Errorf("got %s, want %s", got, want)
 		}
-	}
-	earlier := status.Rehearsal{OK: true}
-	if earlier.Complete(); earlier.OK || earlier.Verdict != status.VerdictCannotTell {
-		t.Errorf("%+v", earlier)
 	}
 }

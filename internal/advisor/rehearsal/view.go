@@ -7,7 +7,6 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/advisor/audit"
-	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/status"
@@ -49,7 +48,7 @@ type Host struct {
 	HasRole bool
 	Kernel  mapwatch.Kernel
 
-	Findings finding.List // Findings are the agent's own problems, as its health probes report them.
+	Findings status.Findings // Findings are the agent's own problems, as its health probes report them.
 }
 
 // Map is the state of one map during one View.Read.

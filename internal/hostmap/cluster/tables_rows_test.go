@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
-	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/test/need"
@@ -195,7 +194,7 @@ func TestMissingRowAndFitness(t *testing.T) {
 				}
 			}
 			s, _ := b.Status(t.Context())
-			if all := fmt.Sprint(finding.OfStatus(s, time.Time{})); !strings.Contains(all, "has no row with") {
+			if all := fmt.Sprint(s.Findings); !strings.Contains(all, "has no row with") {
 				t.Errorf("nothing names the row: %s", all)
 			}
 		}

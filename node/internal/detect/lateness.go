@@ -7,6 +7,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 const (
@@ -55,7 +56,7 @@ func (sc *Scanner) reportLateness(_ context.Context, view *feature.Map, now int6
 	late := m.Lateness(now)
 	if late == 0 {
 		if m.late.reported != 0 {
-			sc.host.Board.Clear(finding.CodeLateScans, m.Name)
+			sc.host.Board.Clear(status.CodeLateScans, m.Name)
 		}
 		m.late = lateness{}
 		return

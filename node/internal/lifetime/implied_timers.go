@@ -6,10 +6,10 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
-	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // With MapOptions.IdleTimeout, the agent manages the bpf_timer in each element as if
@@ -102,7 +102,7 @@ func (f *impliedTimers) readPrograms(ctx context.Context, m *feature.Map, e *tim
 func (f *impliedTimers) leaveAlone(m *feature.Map, e *timerEvidence, why error) {
 	e.hidden = true
 	e.deletes = false
-	ignored := finding.Finding{Map: m.Name, Evidence: "map " + m.Name + ": its values have a bpf_timer, and the agent leaves it alone",
+	ignored := status.Finding{Code: status.CodeTimerIgnored, Map: m.Name, Evidence: "map " + m.Name + ": its values have a bpf_timer, and the agent leaves it alone",
 		Remedy: "if that timer deletes its element, add timer=" + m.IdleTimeout.String()}
-	f.host.Board.Set(finding.CodeTimerIgnored.With(ignored), "why", why)
+	f.host.Board.Set(ignored, "why", why)
 }

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
-	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/node/status"
 	"github.com/mapgossip/mapgossip/state/fakefs"
 	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/nodetest"
@@ -302,12 +302,12 @@ func TestUndoneDeletesAreReported(t *testing.T) {
 				b.End()
 				nodetest.Pass(2 * time.Second)
 			}
-			status, err := b.Status(t.Context())
+			s, err := b.Status(t.Context())
 			if err != nil {
 				t.Fatal(err)
 			}
-			list := finding.OfStatus(status, time.Now()).OfKind(finding.UndoneDeletes).OfMap("flows")
-			if got := strings.Join(list.Lines(), "\n"); !strings.Contains(got, want) || want == "" && got != "" || len(list.With(^finding.Severity(0))) > 0 {
+			list := s.Findings.OfCode(status.CodeUndoneDeletes).OfMap("flows")
+			if got := strings.Join(list.Lines(), "\n"); !strings.Contains(got, want) || want == "" && got != "" || len(list.With(^status.Severity(0))) > 0 {
 				t.Fatalf("the findings are %+v, want %q", list, want)
 			}
 		}

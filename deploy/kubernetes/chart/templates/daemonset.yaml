@@ -63,7 +63,6 @@ spec:
                 fieldRef:
                   fieldPath: {{ printf "metadata.labels['%s']" . | quote }}
             {{- end }}
-            # Older images ignore this variable, but would reject the setting in agent.yaml.
             - name: MAPGOSSIP_OPERATOR
               value: {{ if hasKey .Values "operator" }}{{ quote .Values.operator }}{{ else }}"root"{{ end }}
             {{- with get .Values "extraEnv" }}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"path"
-	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -88,31 +87,6 @@ func TestRehearse(t *testing.T) {
 			})
 		})
 	}
-}
-
-// TestAddUnnamedFree checks that a command with more privileges than the agent adds the findings
-// from the programs' code, once, and only for the agent's own kernel.
-func TestAddUnnamedFree(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		_, b := rehearsed(t, nil, mapwatch.Shape{})
-		hosts := []node.Rehearsal{b.RehearseOne(t, "n0")}
-		addNumber(b, 1024, 65535)
-		bound, err := b.Maps(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
-		elsewhere, named := slices.Clone(bound), slices.Clone(b.Config().Maps)
-		elsewhere[0].ID++
-		named[0].Free = nodetest.PortsPin + "=key[0:4] from 1024 to 65535"
-		add := func(configured []node.MapConfig, bound []node.MapStatus) bool {
-			//lint:ignore SA1019 Released programs call this function, so it must keep working.
-			return node.AddUnnamedFree(t.Context(), b.Kernel, configured, bound, hosts)
-		}
-		if add(b.Config().Maps, elsewhere) || add(named, bound) || !add(b.Config().Maps, bound) || add(b.Config().Maps, bound) || hosts[0].OK {
-			t.Errorf("%+v", hosts)
-		}
-		nodetest.WantRehearsal(t, hosts[0], "10 of 10 entries; 0 free")
-	})
 }
 
 // addQueue adds a queue that is not empty to a host.

@@ -10,7 +10,6 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/internal/advisor"
-	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
@@ -119,7 +118,7 @@ func wantAdvice(t *testing.T, n *nodetest.Member, want string) {
 	if err != nil || !s.Ready || !s.Healthy {
 		t.Fatalf("%q, %v", slices.Concat(s.NotReady, s.Unhealthy), err)
 	}
-	if advice := strings.Join(finding.Advice(s, time.Now()), "\n"); strings.Count(advice, want) != 1 {
+	if advice := strings.Join(s.Advice, "\n"); strings.Count(advice, want) != 1 {
 		t.Errorf("the status advises %q, want %q once", advice, want)
 	}
 }
