@@ -62,7 +62,7 @@ func (n *Node) WaitReady(ctx context.Context) error {
 }
 
 // Config returns a copy of the configuration that New got, with the changes of each successful
-// Reload. If KeepKeyring is set, its Keyring follows key rotations, so that a
+// Reload. Its Keyring follows SetKeyring and, if KeepKeyring is set, key rotations, so that a
 // Reload of the result does not restore removed keys. Config does not block.
 func (n *Node) Config() Config { return *n.given.Load().clone() }
 

@@ -123,7 +123,7 @@ func TestReloadKeepsRotatedKeys(t *testing.T) {
 		nodetest.Pass(5 * time.Second)
 		for _, rotate := range []func() error{
 			func() error { _, err := a.InstallKey(t.Context(), two); return err },
-			func() error { _, err := a.UseKey(t.Context(), a.OwnKeys().Keys[1]); return err },
+			func() error { return a.SetKeyring([][]byte{two}) },
 		} {
 			if err := rotate(); err != nil {
 				t.Fatal(err)

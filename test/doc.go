@@ -5,7 +5,7 @@
 //
 //   - e2e runs real agents on three kernels, and the packages below it on one.
 //   - manual runs the commands of the README and the guides as they stand there.
-//   - upgrade runs agents beside those of each release.
+//   - upgrade runs agents beside those of the last release.
 //   - deploy and kubernetes test the files that we ship.
 //   - sim and chaos run clusters in virtual time.
 //   - ways finds out what becomes of each kind of change to a map. cmd/kernels writes the results to

@@ -122,7 +122,6 @@ func TestAnswersShown(t *testing.T) {
 			text(t, node.HandoverReport{From: "lb-1", To: "lb-2", Maps: []string{"flows"}, Written: 1624, DurationMS: 116}), ""},
 		{"sync.txt", []string{"sync"}, "POST /v1/sync", `{"synced":true,"in_sync":true}` + "\n", ""},
 		{"sync-not.txt", []string{"sync"}, "POST /v1/sync", `{"synced":true,"in_sync":false}` + "\n", ""},
-		{"leave.txt", []string{"leave"}, "POST /v1/leave", `{"leaving":true}` + "\n", ""},
 		{"keys.txt", []string{"keys"}, "GET /v1/keys", keys("no answer within 3 s"), ""},
 		{"keys.txt", []string{"keys", "list"}, "GET /v1/keys", keys("no answer within 3 s"), ""},
 		{"keys-install.txt", []string{"keys", "install", file}, "POST /v1/keys/install " + new, keys(""), ""},

@@ -259,9 +259,9 @@ func (s *steadyRun) wantVerdicts() {
 	fit, why := judged.Findings.Verdict(status.Unfit)
 	ready, _ := standby.Ready(s.t.Context())
 	r := standby.RehearseOne(s.t, "n0")
-	if want := !s.tooSmall; fit != want || status.InSync != want || want && !ready || (len(r.Obstacles) == 0) != want || r.Total == 0 {
+	if want := !s.tooSmall; fit != want || judged.InSync != want || want && !ready || (len(r.Obstacles) == 0) != want || r.Total == 0 {
 		s.t.Errorf("second %d, seed %d: want %v, but fit is %v %q, in sync %v, ready %v; the rehearsal counts %d of %d %+v",
-			s.now, testseed.Base(), want, fit, why, status.InSync, ready, r.GoOn, r.Total, r.Obstacles)
+			s.now, testseed.Base(), want, fit, why, judged.InSync, ready, r.GoOn, r.Total, r.Obstacles)
 	}
 	if fit && standby.MapStatus(s.t).Role != node.RoleStandby {
 		s.wantNone("are missing on a fit host", s.missing(s.hosts[0], standby))
