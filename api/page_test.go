@@ -15,7 +15,6 @@ import (
 	"github.com/mapgossip/mapgossip/api/fake"
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/phrase"
-	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/node/status"
 )
@@ -365,7 +364,8 @@ func TestPageNotices(t *testing.T) {
 	const hooks = "capture by fexit and fentry: load the capture programs: "
 	a := sickFake()
 	a.status.Encrypted, a.status.Capture = false, "scan"
-	a.status.CaptureReason = hooks + "the kernel answered EPERM: this host's policy refuses trampolines (seccomp, an LSM); change the policy: " + mapwatch.ErrPermission.Error()
+	a.status.CaptureReason = hooks + "the kernel answered EPERM: this host's policy refuses trampolines (seccomp, an LSM); change the policy"
+	a.status.CaptureCause = "this host's policy refuses trampolines"
 	origin, _ := serveFake(t, a, "127.0.0.1:0")
 	p := openTab(t, chromium(t), screens()[0], origin)
 	p.says("#notices li", "not encrypted")

@@ -8,6 +8,9 @@ type Shape = bpfmap.Shape
 // Mode is a way to capture changes. See [bpfmap.Mode].
 type Mode = bpfmap.Mode
 
+// Reason says why changes are not captured in a better way. See [bpfmap.Reason].
+type Reason = bpfmap.Reason
+
 // Options configures a Watch. See [bpfmap.Options].
 type Options = bpfmap.Options
 

@@ -12,13 +12,12 @@ type Watch interface {
 	// write continues.
 	Barrier()
 	// Mode returns the mode in force, never ModeAuto. Reason says why it is not
-	// a better one, or "". Of several maps, both describe the one with the best
-	// mode.
+	// a better one. Of several maps, both describe the one with the best mode.
 	Mode() Mode
-	Reason() string
+	Reason() Reason
 	// Capture returns Mode and Reason of one map. With ModeAuto, maps whose
 	// type this kernel cannot hook have ModeScan, and the others do not.
-	Capture(mapIndex int) (Mode, string)
+	Capture(mapIndex int) (Mode, Reason)
 	// Stale says why another Watch should take the place of this one, or returns
 	// "": the kernel no longer calls the hooks (kernel.ftrace_enabled=0), or it
 	// calls them again. It makes a few calls for maps of its own and looks whether

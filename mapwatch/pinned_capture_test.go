@@ -93,8 +93,8 @@ func TestPinsMakeDirectory(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if !strings.Contains(w.Reason(), "pin") {
-			t.Errorf("reason is %q", w.Reason())
+		if !strings.Contains(w.Reason().Text, "pin") {
+			t.Errorf("reason is %q", w.Reason().Text)
 		}
 	}
 	for _, dir := range []string{dir, filepath.Dir(dir)} {

@@ -12,7 +12,7 @@ import (
 // answers Barrier and Replace.
 type scanWatch struct {
 	now     func() int64
-	reason  string
+	reason  Reason
 	batches chan Batch
 	barrier chan struct{} // holds one request, which stands for all
 	quit    chan struct{} // closed by Close
@@ -26,7 +26,7 @@ type scanWatch struct {
 
 var _ Watch = (*scanWatch)(nil)
 
-func newScanWatch(now func() int64, shapes []Shape, reason string) *scanWatch {
+func newScanWatch(now func() int64, shapes []Shape, reason Reason) *scanWatch {
 	w := &scanWatch{
 		now:      now,
 		reason:   reason,
@@ -76,11 +76,11 @@ func (w *scanWatch) Barrier() {
 }
 
 func (w *scanWatch) Mode() Mode        { return ModeScan }
-func (w *scanWatch) Reason() string    { return w.reason }
+func (w *scanWatch) Reason() Reason    { return w.reason }
 func (w *scanWatch) Stale() string     { return "" }
 func (w *scanWatch) Counts(int) Counts { return Counts{} }
 
-func (w *scanWatch) Capture(int) (Mode, string) { return ModeScan, w.reason }
+func (w *scanWatch) Capture(int) (Mode, Reason) { return ModeScan, w.reason }
 
 // Replace implements Watch.
 func (w *scanWatch) Replace(mapIndex int, m Map) error {

@@ -39,7 +39,7 @@ func TestWatchAuto(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer w.Close()
-	t.Logf("mode %s, reason %q", w.Mode(), w.Reason())
+	t.Logf("mode %s, reason %q", w.Mode(), w.Reason().Text)
 
 	at := h.Now()
 	w.Barrier()
@@ -51,7 +51,7 @@ func TestWatchAuto(t *testing.T) {
 	if w.Mode() == ModeFexit {
 		return
 	}
-	if w.Reason() == "" {
+	if w.Reason().Text == "" {
 		t.Errorf("mode %s without a reason", w.Mode())
 	}
 	if _, err := h.Watch(nil, Options{Mode: ModeFexit}); !errors.Is(err, ErrPermission) && !errors.Is(err, ErrUnsupported) {
@@ -69,8 +69,8 @@ func TestWatchScan(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if w.Mode() != ModeScan || w.Reason() == "" {
-		t.Errorf("mode %q, reason %q", w.Mode(), w.Reason())
+	if w.Mode() != ModeScan || w.Reason().Text == "" {
+		t.Errorf("mode %q, reason %q", w.Mode(), w.Reason().Text)
 	}
 	if err := w.Close(); err != nil {
 		t.Fatal(err)

@@ -11,7 +11,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/mapwatch"
@@ -117,16 +116,16 @@ func (cp *capturer) advance(lag time.Duration, needed func(*feature.Map) bool) {
 }
 
 // describe returns how changes are captured on the whole, and why not in a better way.
-func (cp *capturer) describe() (mode, reason string) {
+func (cp *capturer) describe() (mapwatch.Mode, mapwatch.Reason) {
 	switch {
 	case cp.stale != "":
-		return string(mapwatch.ModeScan), cp.stale
+		return mapwatch.ModeScan, mapwatch.Reason{Text: cp.stale}
 	case cp.watch != nil:
-		return string(cp.watch.Mode()), cp.watch.Reason()
+		return cp.watch.Mode(), cp.watch.Reason()
 	case cp.err != nil:
-		return "", cp.err.Error()
+		return "", mapwatch.Reason{Text: cp.err.Error()}
 	}
-	return "", ""
+	return "", mapwatch.Reason{}
 }
 
 // close ends the capture, after the event loop has ended. If drain is set and the capture is pinned, so that it outlives this
@@ -278,11 +277,8 @@ func (cp *capturer) setWatch(w mapwatch.Watch, maps []*binding) {
 			continue
 		}
 		log := cp.log.With("maps", strings.Join(named[how], ","), "scan_interval", b.Scans.Interval)
-		if mode == mapwatch.ModeScan {
-			reason = finding.WithoutScanAdvice(reason)
-		}
-		if reason != "" {
-			log.Warn("capture by "+string(mode), "why", reason)
+		if reason.Text != "" {
+			log.Warn("capture by "+string(mode), "why", reason.Text)
 		} else {
 			log.Info("capture by " + string(mode))
 		}
@@ -422,16 +418,16 @@ func (cp *capturer) recapture(b *binding, m hostmap.Map) bool {
 }
 
 // modeOf returns how the changes of a map are captured, and why not in a better way.
-func (cp *capturer) modeOf(b *binding) (mapwatch.Mode, string) {
+func (cp *capturer) modeOf(b *binding) (mapwatch.Mode, mapwatch.Reason) {
 	switch {
 	case cp.stale != "":
-		return mapwatch.ModeScan, cp.stale
+		return mapwatch.ModeScan, mapwatch.Reason{Text: cp.stale}
 	case b.capture.index >= 0:
 		return cp.watch.Capture(b.capture.index)
 	case cp.err != nil:
-		return "", cp.err.Error()
+		return "", mapwatch.Reason{Text: cp.err.Error()}
 	}
-	return "", ""
+	return "", mapwatch.Reason{}
 }
 
 // Mode is modeOf for features.

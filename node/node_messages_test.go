@@ -2,7 +2,6 @@ package node_test
 
 import (
 	"errors"
-	"log/slog"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -13,21 +12,6 @@ import (
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
-
-func TestLogAdvisesNoModeInUse(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r := nodetest.New(t, 1, simnet.Link{})
-		c, kernel, m := r.Prepare(0, mapwatch.Shape{})
-		var log strings.Builder
-		c.Logger = slog.New(slog.NewTextHandler(&log, nil))
-		kernel.LimitCapture(mapwatch.ModeScan, "no trampolines; change the policy or use capture mode scan")
-		r.Start(c, kernel, m)
-		nodetest.Pass(time.Second)
-		if !strings.Contains(log.String(), `why="no trampolines; change the policy"`) {
-			t.Error(log.String())
-		}
-	})
-}
 
 func TestErrorForAnAbsentMap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

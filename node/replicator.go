@@ -39,7 +39,7 @@ type replicator struct {
 		Barrier()
 		Backlog() bool
 		silent() bool
-		modeOf(*binding) (mapwatch.Mode, string)
+		modeOf(*binding) (mapwatch.Mode, mapwatch.Reason)
 	}
 	disk interface {
 		metaWriter

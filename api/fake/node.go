@@ -214,7 +214,7 @@ func Sick() node.Status {
 	return node.Status{
 		Node: "lb-1", Cluster: "edge", Version: "v0.1.0", Started: now.Add(-(3*time.Hour + 2*time.Minute + 10*time.Second)),
 		Address: "192.0.2.1:7946", AddressFrom: "--advertise",
-		Capture: "scan", CaptureReason: "attach fexit: operation not permitted: this host refuses trampolines",
+		Capture: "scan", CaptureReason: "attach fexit: operation not permitted: this host refuses trampolines", CaptureCause: "this host refuses trampolines",
 		NotReady:  []string{"map acl: 2 entries are not in the kernel map: map is full"},
 		Unhealthy: []string{"2 members have the node ID lb-9", "map acl: 2 entries are not in the kernel map: map is full"},
 		Conflicts: []string{"2 members have the node ID lb-9"},
@@ -242,7 +242,7 @@ func Sick() node.Status {
 // Well returns the status of a member without any trouble.
 func Well() node.Status {
 	s := Sick()
-	s.Capture, s.CaptureReason, s.NotReady, s.Unhealthy, s.Conflicts = "fexit", "", nil, nil, nil
+	s.Capture, s.CaptureReason, s.CaptureCause, s.NotReady, s.Unhealthy, s.Conflicts = "fexit", "", "", nil, nil, nil
 	s.Ready, s.Healthy, s.InSync = true, true, true
 	s.Members, s.Maps = s.Members[:2], s.Maps[:1]
 	s.Members[0].InSync, s.Members[0].WhyNot, s.Members[0].Missing = true, nil, nil

@@ -61,8 +61,8 @@ export function notices(s) {
   // The agent says so itself, unless it listens only on loopback.
   if (s.encrypted === false && !s.findings.some(f => f.code === 'unencrypted')) texts.push('traffic between members is not encrypted: anyone on their network can read maps and write into them; --keyring prevents that');
   if (s.capture_reason) {
-    const cause = s.capture ? s.capture_cause : s.capture_reason;
-    texts.push(`captures by ${s.capture || 'nothing'}: ${cause}` + (cause === s.capture_reason ? '' : " (details: 'mapgossip status --wide')"));
+    const why = s.capture_cause ? `${s.capture_cause} (details: 'mapgossip status --wide')` : s.capture_reason;
+    texts.push(`captures by ${s.capture || 'nothing'}: ${why}`);
   }
   return [...texts, ...s.refused ?? []];
 }

@@ -262,7 +262,7 @@ func TestCheck(t *testing.T) {
 	// With hooks asked for, the answer is this machine's: attached, or refused by
 	// its policy or for want of trampolines.
 	r := invoke(t, nil, append(args, "--capture", "fexit")...)
-	refused := regexp.MustCompile(`^mapgossip: capture map changes: capture by fexit: (load the capture programs|attach to kernel function \w+): .*(this host's policy refuses trampolines .*; change the policy or|this kernel has no trampolines for BPF programs .*;) use capture mode scan: .*\n$`)
+	refused := regexp.MustCompile(`^mapgossip: capture map changes: capture by fexit: (load the capture programs|attach to kernel function \w+): .*(this host's policy refuses trampolines .*; change the policy|this kernel has no trampolines for BPF programs .*); to do without hooks, use capture mode scan\n$`)
 	switch {
 	case r.code == exitOK && strings.Contains(r.stdout, "\ncapture  fexit\n"):
 	case r.code == exitKernel && refused.MatchString(r.stderr) && strings.Contains(r.stdout, "the agent would not start"):

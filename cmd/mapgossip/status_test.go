@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -154,30 +153,21 @@ func TestStatusWide(t *testing.T) {
 	}
 }
 
-// TestCaptureReason: status gives the cause, and --wide the rest. Neither advises the mode in use.
+// TestCaptureReason: status gives the cause, and --wide the whole reason.
 func TestCaptureReason(t *testing.T) {
-	const both, details = "capture by fexit and fentry: ", " (details: --wide)"
-	for _, test := range []struct{ mode, reason, brief, wideEnd string }{
-		{"scan", both + "load the capture programs: the kernel answered EPERM although this process has CAP_BPF and CAP_PERFMON: this host's policy refuses trampolines " +
-			"(seccomp, an LSM, a user namespace or a hypervisor's policy); change the policy or use capture mode scan: not permitted",
-			"this host's policy refuses trampolines" + details, "policy); change the policy: not permitted"},
-		{"scan", both + "load the capture programs: the kernel answered EPERM and this process lacks CAP_PERFMON; grant what it lacks (or CAP_SYS_ADMIN), or use capture mode scan: not permitted",
-			"the kernel answered EPERM and this process lacks CAP_PERFMON" + details, "(or CAP_SYS_ADMIN): not permitted"},
-		{"scan", both + "read the kernel's type information: /sys/kernel/btf/vmlinux is not there: the kernel was built without CONFIG_DEBUG_INFO_BTF, or this container has no /sys; " +
-			"use capture mode scan or another kernel: not supported by this kernel",
-			"the kernel was built without CONFIG_DEBUG_INFO_BTF, or this container has no /sys" + details, "; use another kernel: not supported by this kernel"},
-		{"scan", both + "find it in /proc/kallsyms: permission denied; use capture mode scan: not supported by this kernel",
-			"find it in /proc/kallsyms: permission denied" + details, "permission denied: not supported by this kernel"},
-		{"scan", "capture mode scan was asked for", "capture mode scan was asked for", "was asked for"},
-		{"fentry", "capture by fexit: attach: this kernel has no trampolines; use capture mode scan", "this kernel has no trampolines" + details, "; use capture mode scan"},
-		{"", "attach: this kernel has no trampolines; use capture mode scan", "attach: this kernel has no trampolines; use capture mode scan", "; use capture mode scan"},
+	const reason = "capture by fexit: attach: no trampolines; use another kernel"
+	for _, test := range []struct{ mode, cause, mapError, brief, wide string }{
+		{"scan", "no trampolines", "", "scan, because no trampolines (details: --wide)", "scan, because " + reason},
+		{"scan", "", "", "scan, because " + reason, "scan, because " + reason},
+		{"", "", "", "none, because " + reason, "none, because " + reason},
+		{"", "", reason, "none, see above", "none, see above"},
 	} {
-		s := node.Status{Capture: test.mode, CaptureReason: test.reason}
-		if got, _ := captureWords(s, false); got != cmp.Or(test.mode, "none")+", because "+test.brief {
-			t.Errorf("got %q, want the reason %q", got, test.brief)
+		s := node.Status{Capture: test.mode, CaptureReason: reason, CaptureCause: test.cause, Maps: []node.MapStatus{{Error: test.mapError}}}
+		if got, _ := captureWords(s, false); got != test.brief {
+			t.Errorf("got %q, want %q", got, test.brief)
 		}
-		if got, _ := captureWords(s, true); !strings.HasSuffix(got, test.wideEnd) {
-			t.Errorf("--wide: got %q, want the end %q", got, test.wideEnd)
+		if got, _ := captureWords(s, true); got != test.wide {
+			t.Errorf("--wide: got %q, want %q", got, test.wide)
 		}
 	}
 }

@@ -195,3 +195,11 @@ type Counts struct {
 	Missed   uint64 // changes that no hook saw because the kernel's recursion guard skipped it, for all maps of this type on the host
 	Caught   uint64 // part of Captured: recorded by a second program because the first one was skipped
 }
+
+// Reason says why changes are not captured in a better way. The zero value means that
+// nothing limits the capture.
+type Reason struct {
+	Text   string // Text is the whole explanation.
+	Cause  string // Cause is Text in a few words. It is empty if there is no shorter form.
+	Remedy string // Remedy is the part of Text that says what to do, if Cause is set and a remedy is known.
+}

@@ -69,7 +69,7 @@ func pinsInEveryMode(t *testing.T, s Subject) {
 	options := mapwatch.Options{Pins: s.Pins(t)}
 	for range 2 {
 		w := s.pinned(t, options, m)
-		if !s.hooks() && w.Reason() == "" {
+		if !s.hooks() && w.Reason().Text == "" {
 			t.Error("a scan pins nothing and does not say so")
 		}
 		w.finish(t)

@@ -104,7 +104,7 @@ func watchNamesItsMode(t *testing.T, s Subject) {
 	switch auto.Mode() {
 	case mapwatch.ModeFexit:
 	case mapwatch.ModeFentry, mapwatch.ModeScan:
-		if auto.Reason() == "" {
+		if auto.Reason().Text == "" {
 			t.Errorf("auto chose %s and does not say why not a better one", auto.Mode())
 		}
 	default:
@@ -242,7 +242,7 @@ func whereHooked(run func(t *testing.T, s Subject)) func(t *testing.T, s Subject
 		w, err = s.Kernel.Watch([]mapwatch.Map{m, beside}, mapwatch.Options{})
 		must(t, err)
 		defer w.Close()
-		if mode, reason := w.Capture(0); mode == s.mode || reason == "" {
+		if mode, reason := w.Capture(0); mode == s.mode || reason.Text == "" {
 			t.Errorf("auto captures by %s, reason %q, where %s was refused: %v", mode, reason, s.mode, errors.Unwrap(err))
 		}
 		if mode, _ := w.Capture(1); mode == mapwatch.ModeScan || mode != w.Mode() {
@@ -262,7 +262,7 @@ func watchOfEachType(t *testing.T, s Subject) {
 	if mode != w.Mode() {
 		t.Errorf("the map is captured by %s and the best of one by %s", mode, w.Mode())
 	}
-	if mode != mapwatch.ModeFexit && reason == "" {
+	if mode != mapwatch.ModeFexit && reason.Text == "" {
 		t.Errorf("captured by %s, and no reason why not by a better way", mode)
 	}
 }

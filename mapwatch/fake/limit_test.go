@@ -49,14 +49,14 @@ func TestLimits(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer w.Close()
-	if w.Mode() != mapwatch.ModeFexit || w.Reason() != "" {
-		t.Errorf("the best is %s, %q", w.Mode(), w.Reason())
+	if w.Mode() != mapwatch.ModeFexit || w.Reason().Text != "" {
+		t.Errorf("the best is %s, %q", w.Mode(), w.Reason().Text)
 	}
 	for i, want := range []struct {
 		mode   mapwatch.Mode
 		reason string
 	}{{mapwatch.ModeFexit, ""}, {mapwatch.ModeScan, "no hook for tries"}, {mapwatch.ModeScan, "just so"}, {mapwatch.ModeFentry, "no results"}} {
-		if mode, reason := w.Capture(i); mode != want.mode || reason != want.reason {
+		if mode, reason := w.Capture(i); mode != want.mode || reason.Text != want.reason {
 			t.Errorf("map %d is captured by %s, %q, want %s, %q", i, mode, reason, want.mode, want.reason)
 		}
 	}
@@ -78,7 +78,7 @@ func TestLimits(t *testing.T) {
 	scan.Close()
 	k.LimitCapture(mapwatch.ModeScan, "no trampolines")
 	all, err := k.Watch(maps, mapwatch.Options{})
-	if err != nil || all.Mode() != mapwatch.ModeScan || all.Reason() == "" {
+	if err != nil || all.Mode() != mapwatch.ModeScan || all.Reason().Text == "" {
 		t.Fatalf("watch of a host without trampolines: %v", err)
 	}
 	all.Close()

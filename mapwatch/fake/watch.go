@@ -193,15 +193,15 @@ func wake(c chan struct{}) {
 func (w *watch) Batches() <-chan mapwatch.Batch { return w.batches }
 func (w *watch) Barrier()                       { wake(w.barrier) }
 func (w *watch) Mode() mapwatch.Mode            { return w.best.mode }
-func (w *watch) Reason() string                 { return w.best.reason }
+func (w *watch) Reason() mapwatch.Reason        { return mapwatch.Reason{Text: w.best.reason} }
 
 // TakeAtOnce implements mapwatch.Shortcut.
 func (w *watch) TakeAtOnce(take func(mapwatch.Batch) bool) { w.take.Store(&take) }
 
 // Capture implements mapwatch.Watch.
-func (w *watch) Capture(mapIndex int) (mapwatch.Mode, string) {
+func (w *watch) Capture(mapIndex int) (mapwatch.Mode, mapwatch.Reason) {
 	l := w.each[mapIndex]
-	return l.mode, l.reason
+	return l.mode, mapwatch.Reason{Text: l.reason}
 }
 
 // Stale implements mapwatch.Watch.

@@ -45,7 +45,7 @@ type checkCase struct {
 }
 
 func checkCases() []checkCase {
-	const eperm = `the kernel answered EPERM and this process lacks %; grant what it lacks \(or CAP_SYS_ADMIN\), or use capture mode scan: not permitted`
+	const eperm = `the kernel answered EPERM and this process lacks % \(CAP_SYS_ADMIN will do, too\); grant what it lacks`
 	lacks := func(what string) string { return `load the capture programs: ` + strings.ReplaceAll(eperm, "%", what) }
 	brief := func(what string) string {
 		return "the kernel answered EPERM and this process lacks " + what + "; grant what it lacks"
@@ -54,7 +54,7 @@ func checkCases() []checkCase {
 		{name: "nothing", caps: "all", first: []string{checkMapLine, checkNoUser, `capture +fexit`, checkMember, checkBind, checkHTTP, checkMetrics, fmt.Sprintf(checkReady, "1 warning")}},
 		{
 			name: "BTF", caps: "all", within: "mkdir -p /tmp/empty && mount --bind /tmp/empty /sys/kernel/btf",
-			why:   `read the kernel's type information: /sys/kernel/btf/vmlinux is not there: the kernel was built without CONFIG_DEBUG_INFO_BTF, or this container has no /sys; use capture mode scan or another kernel: not supported by this kernel`,
+			why:   `read the kernel's type information: /sys/kernel/btf/vmlinux is not there: the kernel was built without CONFIG_DEBUG_INFO_BTF, or this container has no /sys; use another kernel`,
 			brief: "the kernel was built without CONFIG_DEBUG_INFO_BTF, or this container has no /sys; use another kernel",
 		},
 		{name: "CAP_PERFMON", caps: ",+bpf", why: lacks("CAP_PERFMON"), brief: brief("CAP_PERFMON")},
@@ -103,7 +103,7 @@ func TestCheckLockdown(t *testing.T) {
 	defer l.Close()
 	do(t, l.Host("locked"), "busybox umount /sys/kernel/security") // a container has no securityfs
 	const locked = "the kernel is locked down for confidentiality and lets no BPF program read its memory; boot with lockdown=integrity or none"
-	checkCase{caps: "all", why: "hook the kernel's map functions: " + locked + ": not permitted", brief: locked}.run(t, l.Host("locked"))
+	checkCase{caps: "all", why: "hook the kernel's map functions: " + locked, brief: locked}.run(t, l.Host("locked"))
 }
 
 func (c checkCase) run(t *testing.T, h *lab.Host) {
@@ -124,7 +124,7 @@ func (c checkCase) run(t *testing.T, h *lab.Host) {
 	}
 	for _, mode := range []string{"fexit", "fentry"} {
 		c.says(t, h, " --capture "+mode, 3, []string{checkMapLine, checkNoBind, checkHTTP, checkMetrics, checkFails},
-			`mapgossip: capture map changes: capture by `+mode+`: `+c.why+"\n")
+			`mapgossip: capture map changes: capture by `+mode+`: `+c.why+"; to do without hooks, use capture mode scan\n")
 	}
 }
 

@@ -24,8 +24,8 @@ func TestCaptureOperations(t *testing.T) {
 	m, opened := newTestMap(t, h, 4, 4, 4)
 	other, _ := newTestMap(t, h, 4, 4, 4)
 	w := startTestWatch(t, h, mapwatch.Options{Mode: mapwatch.ModeFexit}, opened)
-	if w.Mode() != mapwatch.ModeFexit || w.Reason() != "" {
-		t.Errorf("mode %q, reason %q", w.Mode(), w.Reason())
+	if w.Mode() != mapwatch.ModeFexit || w.Reason().Text != "" {
+		t.Errorf("mode %q, reason %q", w.Mode(), w.Reason().Text)
 	}
 
 	must(t, m.Update(key32(1), key32(11), ebpf.UpdateNoExist))
@@ -130,7 +130,7 @@ func TestCaptureSelfTests(t *testing.T) {
 		w, err := h.Watch(maps, mapwatch.Options{Mode: mode})
 		must(t, err)
 		for i, m := range maps {
-			if got, reason := w.Capture(i); got != mode || strings.Contains(reason, "by the scan only") {
+			if got, reason := w.Capture(i); got != mode || strings.Contains(reason.Text, "by the scan only") {
 				t.Errorf("%s by %s: captured by %s: %s", m.Shape().Type, mode, got, reason)
 			}
 		}
@@ -395,7 +395,7 @@ func TestCaptureClose(t *testing.T) {
 	w, err := h.Watch([]mapwatch.Map{opened}, mapwatch.Options{Mode: mapwatch.ModeAuto})
 	must(t, err)
 	if w.Mode() != mapwatch.ModeFexit {
-		t.Errorf("auto chose %s: %s", w.Mode(), w.Reason())
+		t.Errorf("auto chose %s: %s", w.Mode(), w.Reason().Text)
 	}
 	must(t, m.Put(key32(1), key32(1)))
 	must(t, w.Close())

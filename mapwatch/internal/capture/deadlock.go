@@ -20,7 +20,6 @@ import (
 	"github.com/cilium/ebpf/btf"
 	"golang.org/x/sys/unix"
 
-	"github.com/mapgossip/mapgossip/mapwatch/bpfmap"
 	"github.com/mapgossip/mapgossip/mapwatch/internal/sys"
 )
 
@@ -82,7 +81,6 @@ func (f exitFacts) risk() error {
 	if f.lock == lockHeldForChildren {
 		unless = "is PID 1 of a container that is not nested, or " + unless
 	}
-	// The short form of status ends at a colon or semicolon, and would hide the remedies.
 	return deadlockRisk("hooks can deadlock this kernel when the container ends, unless the agent " + unless)
 }
 
@@ -130,7 +128,7 @@ func pidNamespaceDepth(kernel *btf.Spec) (int, error) {
 	threadPID, foundPID := memberOffsetBytes(kernel, "task_struct", "thread_pid")
 	level, foundLevel := memberOffsetBytes(kernel, "pid", "level")
 	if !foundPID || !foundLevel {
-		return 0, fmt.Errorf("%s: the kernel's BTF lacks task_struct.thread_pid or pid.level; use capture mode scan: %w", action, bpfmap.ErrUnsupported)
+		return 0, fmt.Errorf("%s: %w", action, sys.Refusal{Cause: "the kernel's BTF lacks task_struct.thread_pid or pid.level"})
 	}
 	const failedLabel, unknownDepth = "failed", -1
 	// read replaces the pointer in R0 by the member at an offset.
@@ -161,7 +159,7 @@ func pidNamespaceDepth(kernel *btf.Spec) (int, error) {
 		return 0, explainRefusal(action, err)
 	}
 	if int32(depth) == unknownDepth {
-		return 0, fmt.Errorf("%s: the kernel refused to read the PID namespace's level; run the agent in the host's PID namespace: %w", action, bpfmap.ErrUnsupported)
+		return 0, fmt.Errorf("%s: %w", action, sys.Refusal{Cause: "the kernel refused to read the PID namespace's level", Remedy: "run the agent in the host's PID namespace"})
 	}
 	return int(depth), nil
 }

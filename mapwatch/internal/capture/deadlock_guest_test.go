@@ -68,7 +68,7 @@ func TestContainerVictim(t *testing.T) {
 	_, opened := newTestMap(t, h, 4, 4, 4)
 	options := mapwatch.Options{Mode: mapwatch.Mode(os.Getenv(containerMode)), Pins: os.Getenv(containerPins)}
 	w := startTestWatch(t, h, options, opened)
-	fmt.Printf("victim: %s %s\n", w.Mode(), w.Reason())
+	fmt.Printf("victim: %s %s\n", w.Mode(), w.Reason().Text)
 	if options.Mode != mapwatch.ModeAuto {
 		return // Killing the container could deadlock the kernel.
 	}

@@ -77,7 +77,7 @@ func explainNoGrace(err error) error {
 	if errors.Is(err, unix.EPERM) {
 		return fmt.Errorf("%s: %w", action, sys.ExplainNoBPF())
 	}
-	return fmt.Errorf("%s: %w; use capture mode scan: %w", action, err, bpfmap.ErrUnsupported)
+	return fmt.Errorf("%s: %w: %w", action, err, bpfmap.ErrUnsupported)
 }
 
 // wait returns after a grace period that began after the call.

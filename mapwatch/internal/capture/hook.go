@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mapgossip/mapgossip/mapwatch/bpfmap"
+	"github.com/mapgossip/mapgossip/mapwatch/internal/sys"
 )
 
 // hook is one kernel function that the capture attaches to.
@@ -156,7 +157,13 @@ func (r typesRefused) Error() string {
 	return strings.Join(slices.Compact(texts), "; ")
 }
 
-func (r typesRefused) Unwrap() []error { return slices.Collect(maps.Values(r)) }
+// Unwrap sorts the errors by type, so that errors.As always finds the same one.
+func (r typesRefused) Unwrap() (errs []error) {
+	for _, mapType := range slices.Sorted(maps.Keys(r)) {
+		errs = append(errs, r[mapType])
+	}
+	return errs
+}
 
 // of returns an error for the first map that is not hooked, or nil.
 func (r typesRefused) of(shapes []bpfmap.Shape) error {
@@ -188,7 +195,8 @@ func (r *coverage) findFunctions(kernel *btf.Spec) {
 		case err == nil:
 		case h.unseen == "":
 			for _, mapType := range h.types {
-				r.refuse(mapType, fmt.Errorf("hook kernel function %s: this kernel's BTF does not have it (%w), it was built or patched in another way than the kernels known here; use capture mode scan: %w", h.function, err, bpfmap.ErrUnsupported))
+				r.refuse(mapType, fmt.Errorf("hook kernel function %s: this kernel's BTF does not have it (%w): %w", h.function, err,
+					sys.Refusal{Cause: "this kernel was built or patched in another way than the kernels known here"}))
 			}
 		case h.isNeeded(kernel):
 			r.noteMissing(h, "this kernel's BTF has no function "+h.function)

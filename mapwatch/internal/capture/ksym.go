@@ -100,7 +100,8 @@ func findKsyms(kernel *btf.Spec, kallsyms ...string) (ksyms, error) {
 	case hasTaskPreemptCount(kernel):
 		found.preemptSource = preemptTask
 	default:
-		return ksyms{}, fmt.Errorf("find variable %s or %s, or thread_info.preempt_count, in the kernel's BTF: none is there, and without the preempt count a write in an interrupt could be taken for ours and get lost; use capture mode scan: %w", ksymPreemptCount, ksymPcpuHot, bpfmap.ErrUnsupported)
+		return ksyms{}, fmt.Errorf("find variable %s or %s, or thread_info.preempt_count, in the kernel's BTF: %w", ksymPreemptCount, ksymPcpuHot,
+			sys.Refusal{Cause: "none is there, and without the preempt count a write in an interrupt could be taken for ours and get lost"})
 	}
 	return found, nil
 }
@@ -109,9 +110,10 @@ func findKsyms(kernel *btf.Spec, kallsyms ...string) (ksyms, error) {
 // /proc/kallsyms. All but __preempt_count must be there. Errors: ErrPermission,
 // ErrUnsupported.
 func readKallsyms(path string, names ...string) (map[string]uint64, error) {
+	unreadable := func(err error) error { return sys.Refusal{Cause: fmt.Sprintf("find it in %s: %v", path, err)} }
 	file, err := os.Open(path)
 	if err != nil {
-		return nil, fmt.Errorf("find it in %s: %w; use capture mode scan: %w", path, err, bpfmap.ErrUnsupported)
+		return nil, unreadable(err)
 	}
 	defer file.Close()
 	found := make(map[string]uint64)
@@ -122,19 +124,19 @@ func readKallsyms(path string, names ...string) (map[string]uint64, error) {
 			continue
 		}
 		if found[fields[2]], err = strconv.ParseUint(fields[0], 16, 64); err != nil {
-			return nil, fmt.Errorf("find it in %s: %w; use capture mode scan: %w", path, err, bpfmap.ErrUnsupported)
+			return nil, unreadable(err)
 		}
 	}
 	if err := lines.Err(); err != nil {
-		return nil, fmt.Errorf("find it in %s: %w; use capture mode scan: %w", path, err, bpfmap.ErrUnsupported)
+		return nil, unreadable(err)
 	}
 	for _, name := range names {
 		address, there := found[name]
 		switch {
 		case !there && name != ksymPreemptCount:
-			return nil, fmt.Errorf("find it in %s: %s is not there (CONFIG_KALLSYMS_ALL); use capture mode scan: %w", path, name, bpfmap.ErrUnsupported)
+			return nil, sys.Refusal{Cause: fmt.Sprintf("%s is not in %s", name, path), Detail: "CONFIG_KALLSYMS_ALL"}
 		case there && address == 0:
-			return nil, fmt.Errorf("find it in %s: addresses are hidden from this process; %s, or use capture mode scan: %w", path, sys.KallsymsRemedy(), bpfmap.ErrPermission)
+			return nil, fmt.Errorf("find it in %s: %w", path, sys.Refusal{Cause: "addresses are hidden from this process", Remedy: sys.KallsymsRemedy(), Forbidden: true})
 		}
 	}
 	return found, nil

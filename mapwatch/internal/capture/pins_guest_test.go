@@ -282,8 +282,8 @@ func TestPinsReplaced(t *testing.T) {
 		w.finish()
 	}
 	w := startTestWatch(t, h, mapwatch.Options{Mode: mapwatch.ModeScan, Pins: dir}, watched...)
-	if !strings.Contains(w.Reason(), "pin") {
-		t.Errorf("reason of scan: %q", w.Reason())
+	if !strings.Contains(w.Reason().Text, "pin") {
+		t.Errorf("reason of scan: %q", w.Reason().Text)
 	}
 	if got := setsIn(t, dir); !slices.Equal(got, []string{"somebody"}) {
 		t.Errorf("after a watch by scan: %q", got)

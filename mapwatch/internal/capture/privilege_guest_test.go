@@ -69,8 +69,8 @@ func TestWatchPrivileges(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		if w.Mode() != mapwatch.ModeScan || !strings.Contains(w.Reason(), "CAP_PERFMON") {
-			t.Errorf("auto without capabilities: mode %s, reason %q", w.Mode(), w.Reason())
+		if w.Mode() != mapwatch.ModeScan || !strings.Contains(w.Reason().Text, "CAP_PERFMON") {
+			t.Errorf("auto without capabilities: mode %s, reason %q", w.Mode(), w.Reason().Text)
 		}
 		return w.Close()
 	}, more...)

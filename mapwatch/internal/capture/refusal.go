@@ -3,6 +3,7 @@
 package capture
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -33,7 +34,8 @@ func hasRecursionGuard(kernel *btf.Spec) bool {
 // is none.
 func kernelTypes(types *btf.Cache) (*btf.Spec, error) {
 	if _, err := os.Stat(btfPath); errors.Is(err, os.ErrNotExist) {
-		return nil, fmt.Errorf("read the kernel's type information: %s is not there: the kernel was built without CONFIG_DEBUG_INFO_BTF, or this container has no /sys; use capture mode scan or another kernel: %w", btfPath, bpfmap.ErrUnsupported)
+		return nil, fmt.Errorf("read the kernel's type information: %s is not there: %w", btfPath,
+			sys.Refusal{Cause: "the kernel was built without CONFIG_DEBUG_INFO_BTF, or this container has no /sys", Remedy: "use another kernel"})
 	}
 	kernel, err := types.Kernel()
 	if err != nil {
@@ -62,26 +64,28 @@ func explainRefusal(action string, err error) error {
 // on older ones.
 func explainRefusalOn(arch string, version uint32, action string, err error) error {
 	var verifier *ebpf.VerifierError
+	var why sys.Refusal
 	oldARM := arch == "arm64" && version < arm64Trampolines // On these kernels, a verifier error hides that trampolines are missing.
 	switch {
 	case errors.Is(err, unix.EPERM) && sys.InUserNamespace():
-		return fmt.Errorf("%s: %s: %w", action, sys.UserNamespaceAdvice, bpfmap.ErrPermission)
+		return fmt.Errorf("%s: %w", action, sys.ErrUserNamespace)
 	case errors.Is(err, unix.EPERM) || errors.Is(err, unix.EACCES) && !errors.As(err, &verifier):
 		missing, capErr := sys.MissingCapabilities()
 		return explainEPERM(action, missing, capErr)
 	case lacksSymbol(err) && !oldARM:
-		return fmt.Errorf("%s: %w: this kernel has no symbol for a function that needs a hook, probably because clang's link-time optimization renamed it (CONFIG_LTO_CLANG); use capture mode scan or another kernel: %w", action, err, bpfmap.ErrUnsupported)
+		why = sys.Refusal{Cause: "this kernel has no symbol for a function that needs a hook, probably because clang's link-time optimization renamed it", Detail: "CONFIG_LTO_CLANG", Remedy: "use another kernel"}
 	case errors.As(err, &verifier) && !oldARM:
-		return fmt.Errorf("%s: the kernel's verifier refused them, which is a fault of mapgossip on this kernel: %w; use capture mode scan and report it: %w", action, err, bpfmap.ErrUnsupported)
+		why = sys.Refusal{Cause: "the kernel's verifier refused the capture programs, which is a fault of mapgossip on this kernel", Remedy: "report it"}
 	case errors.Is(err, unix.EBUSY) || errors.Is(err, unix.E2BIG):
-		return fmt.Errorf("%s: %w: other tools hold it, or have attached all the programs that it takes (38), or this kernel has no room for a hook there; use capture mode scan, or stop the other tools: %w", action, err, bpfmap.ErrUnsupported)
+		why = sys.Refusal{Cause: "other tools hold it, or have attached all 38 programs that it takes, or this kernel has no room for a hook there", Remedy: "stop the other tools"}
 	case errors.Is(err, unix.ENOMEM):
-		return fmt.Errorf("%s: %w: the kernel has no memory for the ring or the programs; choose a smaller ring or raise the memory limit of the control group: %w", action, err, bpfmap.ErrUnsupported)
+		why = sys.Refusal{Cause: "the kernel has no memory for the ring or the programs", Remedy: "choose a smaller ring or raise the memory limit of the control group"}
 	case oldARM:
-		return fmt.Errorf("%s: this kernel has no trampolines for BPF programs, which arm64 has since Linux 6.4; use a newer kernel or capture mode scan: %w", action, bpfmap.ErrUnsupported)
+		return fmt.Errorf("%s: %w", action, sys.Refusal{Cause: "this kernel has no trampolines for BPF programs, which arm64 has since Linux 6.4", Remedy: "use a newer kernel"})
 	default:
-		return fmt.Errorf("%s: %w: this kernel has no trampolines for BPF programs (CONFIG_BPF_JIT and CONFIG_DYNAMIC_FTRACE_WITH_DIRECT_CALLS give them); use capture mode scan: %w", action, err, bpfmap.ErrUnsupported)
+		why = sys.Refusal{Cause: "this kernel has no trampolines for BPF programs", Detail: "CONFIG_BPF_JIT and CONFIG_DYNAMIC_FTRACE_WITH_DIRECT_CALLS give them"}
 	}
+	return fmt.Errorf("%s: %w: %w", action, err, why)
 }
 
 // lacksSymbol reports whether the kernel could not find the function to hook. ThinLTO appends
@@ -101,8 +105,28 @@ func explainEPERM(action string, missing []string, capErr error) error {
 	case capErr != nil:
 		return fmt.Errorf("%s: the kernel answered EPERM; CAP_BPF and CAP_PERFMON are needed (reading our own: %w): %w", action, capErr, bpfmap.ErrPermission)
 	case len(missing) > 0:
-		return fmt.Errorf("%s: the kernel answered EPERM and this process lacks %s; grant what it lacks (or CAP_SYS_ADMIN), or use capture mode scan: %w", action, strings.Join(missing, " and "), bpfmap.ErrPermission)
+		return fmt.Errorf("%s: %w", action, sys.Refusal{Cause: "the kernel answered EPERM and this process lacks " + strings.Join(missing, " and "),
+			Detail: "CAP_SYS_ADMIN will do, too", Remedy: "grant what it lacks", Forbidden: true})
 	default:
-		return fmt.Errorf("%s: the kernel answered EPERM although this process has CAP_BPF and CAP_PERFMON: this host's policy refuses trampolines (seccomp, an LSM, a user namespace or a hypervisor's policy); change the policy or use capture mode scan: %w", action, bpfmap.ErrPermission)
+		return fmt.Errorf("%s: the kernel answered EPERM although this process has CAP_BPF and CAP_PERFMON: %w", action, sys.Refusal{Cause: "this host's policy refuses trampolines",
+			Detail: "seccomp, an LSM, a user namespace or a hypervisor's policy", Remedy: "change the policy", Forbidden: true})
 	}
+}
+
+// reasonOf returns the Reason for an error of some hooks, such as "fexit of hash maps".
+func reasonOf(hooks string, err error) bpfmap.Reason {
+	refusal, _ := errors.AsType[sys.Refusal](err)
+	return bpfmap.Reason{Text: fmt.Sprintf("capture by %s: %v", hooks, err), Cause: refusal.Cause, Remedy: refusal.Remedy}
+}
+
+// withLimits adds further limits of the capture to a Reason. Its short form names only the first limit.
+func withLimits(r bpfmap.Reason, limits ...string) bpfmap.Reason {
+	for _, limit := range limits {
+		if r.Text != "" {
+			r.Cause = cmp.Or(r.Cause, r.Text)
+			r.Text += "; "
+		}
+		r.Text += limit
+	}
+	return r
 }

@@ -72,13 +72,43 @@ func TestExplainEPERM(t *testing.T) {
 		says    string
 	}{
 		{nil, nil, "this host's policy refuses trampolines"},
-		{[]string{"CAP_BPF", "CAP_PERFMON"}, nil, "lacks CAP_BPF and CAP_PERFMON;"},
-		{[]string{"CAP_PERFMON"}, nil, "lacks CAP_PERFMON;"},
+		{[]string{"CAP_BPF", "CAP_PERFMON"}, nil, "lacks CAP_BPF and CAP_PERFMON ("},
+		{[]string{"CAP_PERFMON"}, nil, "lacks CAP_PERFMON ("},
 		{nil, unix.EFAULT, "CAP_BPF and CAP_PERFMON are needed"},
 	} {
 		err := explainEPERM("load", test.missing, test.capErr)
 		if !errors.Is(err, bpfmap.ErrPermission) || !strings.Contains(err.Error(), test.says) {
 			t.Errorf("%v, %v: %v", test.missing, test.capErr, err)
+		}
+	}
+}
+
+// TestReasonOf checks that a Reason has the cause and the remedy apart, and advises no scans.
+func TestReasonOf(t *testing.T) {
+	refused := typesRefused{bpfmap.TypeHash: explainEPERM("load", nil, nil), bpfmap.TypeLPMTrie: errSilent()}
+	got := reasonOf("fexit", refused)
+	want := bpfmap.Reason{Text: "capture by fexit: " + refused.Error(), Cause: "this host's policy refuses trampolines", Remedy: "change the policy"}
+	if got != want || strings.Contains(got.Text, "mode scan") {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+	if got := reasonOf("fexit", unix.EIO); got != (bpfmap.Reason{Text: "capture by fexit: input/output error"}) {
+		t.Errorf("an error without a known cause: %+v", got)
+	}
+}
+
+func TestWithLimits(t *testing.T) {
+	for _, test := range []struct {
+		reason bpfmap.Reason
+		limits []string
+		want   bpfmap.Reason
+	}{
+		{},
+		{limits: []string{"a"}, want: bpfmap.Reason{Text: "a"}},
+		{limits: []string{"a", "b", "c"}, want: bpfmap.Reason{Text: "a; b; c", Cause: "a"}},
+		{bpfmap.Reason{Text: "load: a", Cause: "a"}, []string{"b"}, bpfmap.Reason{Text: "load: a; b", Cause: "a"}},
+	} {
+		if got := withLimits(test.reason, test.limits...); got != test.want {
+			t.Errorf("%+v with %q: got %+v, want %+v", test.reason, test.limits, got, test.want)
 		}
 	}
 }

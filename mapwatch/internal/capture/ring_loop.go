@@ -84,7 +84,7 @@ func newRingLoop(w *Watch, shapes []bpfmap.Shape, grace *gracePeriods, options b
 	// If inFlight is unavailable, fences use grace periods, which are slower.
 	var err error
 	if l.inFlight, err = openInFlight(w.capture, w.plan.cache); err != nil && !errors.Is(err, bpfmap.ErrUnsupported) {
-		w.reason = fmt.Sprintf("the order of some changes is known late: %v", err)
+		w.reason.Text = fmt.Sprintf("the order of some changes is known late: %v", err)
 	}
 	return l
 }

@@ -199,7 +199,7 @@ func (c *capture) test(mapType string, slot uint32, steps ...func(*selfTest) err
 			return err
 		}
 		if attempt == selfTestAttempts {
-			return fmt.Errorf("test the capture programs: %w in each of %d attempts: this host writes %s maps too fast; use capture mode scan: %w", errMissed, attempt, mapType, bpfmap.ErrUnsupported)
+			return fmt.Errorf("test the capture programs: %w in each of %d attempts: %w", errMissed, attempt, sys.Refusal{Cause: "this host writes " + mapType + " maps too fast"})
 		}
 	}
 }

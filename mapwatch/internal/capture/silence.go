@@ -23,11 +23,11 @@ import (
 // known.
 func errSilent() error {
 	const ftraceEnabled = "/proc/sys/kernel/ftrace_enabled"
-	why := "and nothing says why; look into the kernel's log"
+	const silent = "the kernel does not call the hooks that it attached, "
 	if value, err := os.ReadFile(ftraceEnabled); err == nil && string(bytes.TrimSpace(value)) == "0" {
-		why = "because the sysctl kernel.ftrace_enabled is 0; set it to 1, also in /etc/sysctl.d"
+		return sys.Refusal{Cause: silent + "because the sysctl kernel.ftrace_enabled is 0", Remedy: "set it to 1, also in /etc/sysctl.d"}
 	}
-	return fmt.Errorf("the kernel does not call the hooks that it attached, %s: %w", why, bpfmap.ErrUnsupported)
+	return sys.Refusal{Cause: silent + "and nothing says why", Remedy: "look into the kernel's log"}
 }
 
 // probe is an empty private map on which the capture makes test calls to detect silent hooks.

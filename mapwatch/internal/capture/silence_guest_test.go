@@ -47,11 +47,11 @@ func TestSilentHooks(t *testing.T) {
 	wantStale(w, wayOut)
 
 	late := startTestWatch(t, h, mapwatch.Options{}, opened)
-	if mode, reason := late.Capture(0); mode != mapwatch.ModeScan || !strings.Contains(reason, wayOut) {
+	if mode, reason := late.Capture(0); mode != mapwatch.ModeScan || !strings.Contains(reason.Text, wayOut) {
 		t.Errorf("mode %s, because %q", mode, reason)
 	}
-	if late.Mode() != mapwatch.ModeScan || late.Reason() == "" {
-		t.Errorf("mode %s, because %q", late.Mode(), late.Reason())
+	if late.Mode() != mapwatch.ModeScan || late.Reason().Text == "" {
+		t.Errorf("mode %s, because %q", late.Mode(), late.Reason().Text)
 	}
 	wantStale(late, "")
 	late.sync()

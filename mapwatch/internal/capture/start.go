@@ -6,8 +6,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"slices"
-	"strings"
 
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/btf"
@@ -38,12 +36,12 @@ func (h *Host) warn(message string, attributes ...any) {
 // be valid and have their defaults filled in. With ModeScan, or if ModeAuto finds that no hooks
 // work or that they can deadlock the kernel, w is nil and whyScan says why the caller must scan.
 // Errors include ErrInUse, ErrPermission and ErrUnsupported.
-func (h *Host) Watch(shapes []bpfmap.Shape, options bpfmap.Options) (w *Watch, whyScan string, err error) {
+func (h *Host) Watch(shapes []bpfmap.Shape, options bpfmap.Options) (w *Watch, whyScan bpfmap.Reason, err error) {
 	var p *pins
 	if options.Pins != "" {
 		p, err = openPins(options.Pins)
 		if err != nil {
-			return nil, "", err
+			return nil, whyScan, err
 		}
 	}
 	w, whyScan, err = h.watch(shapes, p, options)
@@ -66,71 +64,75 @@ func (h *Host) WatchRecords(shape bpfmap.Shape, c *ebpf.Collection, options bpfm
 	}
 	w := startWatch(h, own, &capturePlan{shapes: []bpfmap.Shape{shape, selfTestShape()}}, grace, nil, options)
 	w.plan = nil // Without a plan, Replace returns ErrUnsupported.
-	w.reason = fmt.Sprintf("a program records its own writes to %s, and no others are seen", shape.Target)
+	w.reason.Text = fmt.Sprintf("a program records its own writes to %s, and no others are seen", shape.Target)
 	return w, nil
 }
 
 // watch tries the capture modes that the options allow, in the order fexit, fentry, scan. On success it
 // takes ownership of the pin directory p.
-func (h *Host) watch(shapes []bpfmap.Shape, p *pins, options bpfmap.Options) (_ *Watch, whyScan string, _ error) {
+func (h *Host) watch(shapes []bpfmap.Shape, p *pins, options bpfmap.Options) (_ *Watch, whyScan bpfmap.Reason, _ error) {
 	switch options.Mode {
 	case bpfmap.ModeScan:
-		return h.fallBackToScan("capture mode scan was asked for", p)
+		return h.fallBackToScan(bpfmap.Reason{Text: "capture mode scan was asked for"}, p)
 	case bpfmap.ModeFexit, bpfmap.ModeFentry:
 		w, err := h.watchHooks(options.Mode, shapes, p, options)
 		var refused typesRefused
 		if errors.As(err, &refused) {
 			err = cmp.Or(refused.of(shapes), err)
 		}
+		hooksFail := errors.Is(err, bpfmap.ErrUnsupported) || errors.Is(err, bpfmap.ErrPermission)
+		if hooksFail && !errors.Is(err, errNotPinned) {
+			err = fmt.Errorf("%w; to do without hooks, use capture mode scan", err)
+		}
 		if err != nil {
-			return nil, "", fmt.Errorf("capture by %s: %w", options.Mode, err)
+			return nil, whyScan, fmt.Errorf("capture by %s: %w", options.Mode, err)
 		}
 		if options.Mode == bpfmap.ModeFentry {
-			w.reason = "capture mode fentry was asked for"
+			w.reason.Text = "capture mode fentry was asked for"
 		}
-		return w, "", nil
+		return w, whyScan, nil
 	}
 
 	w, fexitErr := h.watchHooks(bpfmap.ModeFexit, shapes, p, options)
 	if fexitErr == nil {
-		return w, "", nil
+		return w, whyScan, nil
 	}
 	if errors.Is(fexitErr, errNotPinned) {
-		return nil, "", fexitErr
+		return nil, whyScan, fexitErr
 	}
 	if risk, risky := errors.AsType[deadlockRisk](fexitErr); risky {
-		return h.fallBackToScan(risk.Error(), p)
+		return h.fallBackToScan(bpfmap.Reason{Text: risk.Error()}, p)
 	}
 	if errors.Is(fexitErr, bpfmap.ErrPermission) { // Both modes need the same privileges.
-		return h.fallBackToScan(fmt.Sprintf("capture by fexit and fentry: %v", fexitErr), p)
+		return h.fallBackToScan(reasonOf("fexit and fentry", fexitErr), p)
 	}
 	// fentry usually fails for the same reason as fexit, but some kernels have a bug that affects
 	// only fexit.
 	w, fentryErr := h.watchHooks(bpfmap.ModeFentry, shapes, p, options)
 	if errors.Is(fentryErr, errNotPinned) {
-		return nil, "", fentryErr
+		return nil, whyScan, fentryErr
 	}
 	if fentryErr == nil {
-		w.reason = fmt.Sprintf("capture by fexit: %v", fexitErr)
-		return w, "", nil
+		w.reason = reasonOf("fexit", fexitErr)
+		return w, whyScan, nil
 	}
 	if fexitErr.Error() == fentryErr.Error() {
-		return h.fallBackToScan(fmt.Sprintf("capture by fexit and fentry: %v", fexitErr), p)
+		return h.fallBackToScan(reasonOf("fexit and fentry", fexitErr), p)
 	}
-	return h.fallBackToScan(fmt.Sprintf("capture by fexit: %v; by fentry: %v", fexitErr, fentryErr), p)
+	return h.fallBackToScan(withLimits(reasonOf("fexit", fexitErr), "by fentry: "+fentryErr.Error()), p)
 }
 
 // fallBackToScan returns the results of Host.Watch for a caller that must scan. It ends pinned
 // captures, because nobody would read their records.
-func (h *Host) fallBackToScan(reason string, p *pins) (_ *Watch, whyScan string, _ error) {
+func (h *Host) fallBackToScan(reason bpfmap.Reason, p *pins) (_ *Watch, whyScan bpfmap.Reason, _ error) {
 	if p != nil {
 		if err := h.endCaptures(p); err != nil {
-			return nil, "", err
+			return nil, whyScan, err
 		}
 		if err := p.Close(); err != nil {
-			return nil, "", err
+			return nil, whyScan, err
 		}
-		reason = joinReasons(reason, "a scan has nothing to pin, so changes while no agent runs are found late")
+		reason = withLimits(reason, "a scan has nothing to pin, so changes while no agent runs are found late")
 	}
 	return nil, reason, nil
 }
@@ -265,9 +267,4 @@ func (h *Host) takeOver(plan *capturePlan, set string, p *pins, options bpfmap.O
 		c.firstMisses[hook] = c.ledger.get(ledgerFirstMisses + hook)
 	}
 	return c, nil
-}
-
-// joinReasons joins the reasons that are not empty.
-func joinReasons(reasons ...string) string {
-	return strings.Join(slices.DeleteFunc(reasons, func(r string) bool { return r == "" }), "; ")
 }

@@ -101,7 +101,7 @@ func testCaptureType(t *testing.T, mapType string, mode mapwatch.Mode) {
 		return
 	}
 	w := startTestWatch(t, h, mapwatch.Options{Mode: mode}, opened)
-	if got, reason := w.Capture(0); got != mode || mode == mapwatch.ModeFexit && reason != "" {
+	if got, reason := w.Capture(0); got != mode || mode == mapwatch.ModeFexit && reason.Text != "" {
 		t.Errorf("captured by %s: %q", got, reason)
 	}
 	// change describes the record of a successful operation in either mode.
@@ -212,7 +212,7 @@ func TestCaptureEvictions(t *testing.T) {
 				h := openTestHost(t)
 				m, opened := newTypedMap(t, h, mapwatch.TypeLRUHash, entries)
 				w := startTestWatch(t, h, mapwatch.Options{Mode: mode}, opened)
-				if _, reason := w.Capture(0); mode == mapwatch.ModeFexit && reason != "" {
+				if _, reason := w.Capture(0); mode == mapwatch.ModeFexit && reason.Text != "" {
 					t.Fatalf("evictions are not seen: %s", reason)
 				}
 				for n := range uint32(inserts) {
@@ -384,8 +384,8 @@ func TestWatchOfTypes(t *testing.T) {
 		maps, opened = append(maps, m), append(opened, o)
 	}
 	w := startTestWatch(t, h, mapwatch.Options{}, opened...)
-	if w.Mode() != mapwatch.ModeFexit || w.Reason() != "" {
-		t.Errorf("mode %s: %q", w.Mode(), w.Reason())
+	if w.Mode() != mapwatch.ModeFexit || w.Reason().Text != "" {
+		t.Errorf("mode %s: %q", w.Mode(), w.Reason().Text)
 	}
 	for i, mapType := range types {
 		mode, reason := w.Capture(i)
@@ -394,7 +394,7 @@ func TestWatchOfTypes(t *testing.T) {
 		must(t, maps[i].Put(key, key32(1)))
 		want := []string{fmt.Sprintf("%d update %x=%x", i, key, key32(1))}
 		switch {
-		case mode == mapwatch.ModeScan && (reason == "" || mapType != mapwatch.TypeLPMTrie):
+		case mode == mapwatch.ModeScan && (reason.Text == "" || mapType != mapwatch.TypeLPMTrie):
 			t.Errorf("%s: %s %q", mapType, mode, reason)
 		case mode == mapwatch.ModeScan:
 			want = nil
@@ -402,7 +402,7 @@ func TestWatchOfTypes(t *testing.T) {
 			if text := cmp.Or(err, errors.New("")).Error(); !errors.Is(err, mapwatch.ErrUnsupported) || !bytes.Contains([]byte(text), []byte(opened[i].Shape().Target)) {
 				t.Errorf("an explicit mode: %v", err)
 			}
-		case mode != mapwatch.ModeFexit || reason != "":
+		case mode != mapwatch.ModeFexit || reason.Text != "":
 			t.Errorf("%s: %s %q", mapType, mode, reason)
 		}
 		w.want(mapType, want...)

@@ -22,7 +22,7 @@ type Watch struct {
 	capture *capture
 	host    *Host
 	now     func() int64
-	reason  string // reason says why the mode is not ModeFexit, or which limits the watch has.
+	reason  bpfmap.Reason // reason says why the mode is not ModeFexit, or which limits the watch has.
 	batches chan bpfmap.Batch
 	quit    chan struct{} // quit is closed to stop the reading goroutine.
 	ended   chan struct{} // ended is closed when the reading goroutine has returned.
@@ -103,10 +103,10 @@ func (w *Watch) Mode() bpfmap.Mode {
 	return w.capture.mode
 }
 
-// Reason explains the limits of the capture, such as a missing hook, or returns "". If the maps have
+// Reason explains the limits of the capture, such as a missing hook. If the maps have
 // different limits, it describes the map with the best coverage.
-func (w *Watch) Reason() string {
-	best := ""
+func (w *Watch) Reason() bpfmap.Reason {
+	var best bpfmap.Reason
 	for i := range w.shapes {
 		mode, reason := w.Capture(i)
 		if mode != w.Mode() {
@@ -115,15 +115,13 @@ func (w *Watch) Reason() string {
 		if reason == w.reason {
 			return reason
 		}
-		if best == "" {
-			best = reason
-		}
+		best = cmp.Or(best, reason)
 	}
 	return cmp.Or(best, w.reason)
 }
 
 // Capture returns the mode of one map, and the reason for any limits of its capture.
-func (w *Watch) Capture(mapIndex int) (bpfmap.Mode, string) {
+func (w *Watch) Capture(mapIndex int) (bpfmap.Mode, bpfmap.Reason) {
 	if mapIndex < 0 || mapIndex >= len(w.replaced) {
 		return w.Mode(), w.reason
 	}
@@ -131,9 +129,9 @@ func (w *Watch) Capture(mapIndex int) (bpfmap.Mode, string) {
 	mapType := w.shapes[mapIndex].Type // Replace never changes the type of a slot.
 	w.mu.Unlock()
 	if err := w.capture.refused[mapType]; err != nil {
-		return bpfmap.ModeScan, fmt.Sprintf("capture by %s of %s maps: %v", w.capture.mode, mapType, err)
+		return bpfmap.ModeScan, reasonOf(fmt.Sprintf("%s of %s maps", w.capture.mode, mapType), err)
 	}
-	return w.capture.mode, joinReasons(append([]string{w.reason}, w.capture.unseen[mapType]...)...)
+	return w.capture.mode, withLimits(w.reason, w.capture.unseen[mapType]...)
 }
 
 // Replace watches another map in the slot mapIndex, and requests a rescan of that map. It returns

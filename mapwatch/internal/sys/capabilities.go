@@ -13,9 +13,9 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/bpfmap"
 )
 
-// UserNamespaceAdvice is the cause and the remedy of EPERM in a user namespace.
-const UserNamespaceAdvice = "this process is in a user namespace, and bpf(2) counts only capabilities of the host's namespace; " +
-	"run it outside: not in a rootless or unprivileged container, and without --userns, PrivateUsers= or hostUsers: false"
+// ErrUserNamespace explains EPERM in a user namespace.
+var ErrUserNamespace = Refusal{Cause: "this process is in a user namespace, and bpf(2) counts only capabilities of the host's namespace", Forbidden: true,
+	Remedy: "run it outside: not in a rootless or unprivileged container, and without --userns, PrivateUsers= or hostUsers: false"}
 
 // InUserNamespace reports whether this process is outside the initial user namespace.
 func InUserNamespace() bool {
@@ -31,7 +31,7 @@ func mapsAllUsers(text string) bool {
 // ExplainNoBPF explains why bpf(2) returns EPERM for every command.
 func ExplainNoBPF() error {
 	if InUserNamespace() {
-		return fmt.Errorf("%w: %s", bpfmap.ErrPermission, UserNamespaceAdvice)
+		return fmt.Errorf("%w: %w", bpfmap.ErrPermission, ErrUserNamespace)
 	}
 	missing, err := MissingCapabilities()
 	if err != nil || slices.Contains(missing, "CAP_BPF") {

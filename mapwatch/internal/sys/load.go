@@ -51,7 +51,7 @@ func PrepareKernelReads() error {
 func PrepareHooks() error {
 	// This helper came with the end of the limit; libbpf probes the same way (probe_memcg_account).
 	if err := raiseMemlock(); err != nil && features.HaveProgramHelper(ebpf.SocketFilter, asm.FnKtimeGetCoarseNs) != nil {
-		return fmt.Errorf("this kernel counts maps and programs against RLIMIT_MEMLOCK, which cannot be raised (%w); run with CAP_SYS_RESOURCE, or use capture mode scan: %w", err, bpfmap.ErrPermission)
+		return Refusal{Cause: "this kernel counts maps and programs against RLIMIT_MEMLOCK, which cannot be raised", Detail: err.Error(), Remedy: "run with CAP_SYS_RESOURCE", Forbidden: true}
 	}
 	if err := PrepareLoad(); err != nil {
 		return err
@@ -76,7 +76,7 @@ func (probe helperProbe) lacks(helper asm.BuiltinFunc) bool {
 // lacks the third helper, too, is just too old.
 func (probe helperProbe) checkLockdown() error {
 	if probe(asm.FnProbeReadKernel) != nil && probe.lacks(asm.FnProbeRead) && !probe.lacks(asm.FnThisCpuPtr) {
-		return fmt.Errorf("the kernel is locked down for confidentiality and lets no BPF program read its memory; boot with lockdown=integrity or none: %w", bpfmap.ErrPermission)
+		return Refusal{Cause: "the kernel is locked down for confidentiality and lets no BPF program read its memory", Remedy: "boot with lockdown=integrity or none", Forbidden: true}
 	}
 	return nil
 }
@@ -87,7 +87,8 @@ func (probe helperProbe) checkHooks() error {
 		return err
 	}
 	if probe.lacks(asm.FnThisCpuPtr) {
-		return fmt.Errorf("this kernel does not let programs read its variables (Linux 5.10 with CONFIG_BPF_EVENTS does), so that our own writes cannot be told from those of others; use capture mode scan or a newer kernel: %w", bpfmap.ErrUnsupported)
+		return Refusal{Cause: "this kernel does not let programs read its variables, so that our own writes cannot be told from those of others",
+			Detail: "Linux 5.10 with CONFIG_BPF_EVENTS does", Remedy: "use a newer kernel"}
 	}
 	return nil
 }
