@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -36,7 +37,7 @@ type matcher struct {
 	forgetAfter time.Duration
 
 	found   patterns
-	skipped atomic.Pointer[[]string] // see Node.Skipped
+	skipped atomic.Pointer[[]status.LeftOut] // see Node.Skipped
 }
 
 // hasEnded reports whether a map has no pin here, and no other living member has it.
@@ -407,24 +408,23 @@ func (mt *matcher) expected(saved map[string]mapMeta) (targets option.Set) {
 
 // Skipped returns the pins that patterns match and that are not replicated, each with the reason:
 // what a pattern leaves out on purpose, and what cannot be replicated.
-func (n *Node) Skipped() []string {
+func (n *Node) Skipped() []status.LeftOut {
 	if list := n.patterns.skipped.Load(); list != nil {
 		return slices.Clone(*list)
 	}
-	return []string{}
+	return nil
 }
 
 // list returns what Skipped does. targets are the maps that are replicated.
-func (p patterns) list(targets option.Set) []string {
-	list := []string{}
+func (p patterns) list(targets option.Set) (list []status.LeftOut) {
 	for pin, why := range p.skipped {
-		list = append(list, pin+": "+why)
+		list = append(list, status.LeftOut{Pin: pin, Why: why})
 	}
 	for _, c := range targets {
 		if p.ended[c.Name] {
-			list = append(list, c.Target+": nothing is pinned there, and no other member has the map: its entries are kept for a while")
+			list = append(list, status.LeftOut{Pin: c.Target, Why: "nothing is pinned there, and no other member has the map: its entries are kept for a while"})
 		}
 	}
-	slices.Sort(list)
+	slices.SortFunc(list, func(a, b status.LeftOut) int { return cmp.Or(cmp.Compare(a.Pin, b.Pin), cmp.Compare(a.Why, b.Why)) })
 	return list
 }

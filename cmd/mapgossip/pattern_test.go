@@ -2,6 +2,7 @@ package main
 
 import (
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/api/fake"
+	"github.com/mapgossip/mapgossip/node/status"
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
@@ -64,6 +66,10 @@ func TestExcludeInFile(t *testing.T) {
 func TestStatusLeftOut(t *testing.T) {
 	var b strings.Builder
 	s := api.Status{InSync: true, Ready: true, Healthy: true, Skipped: []string{"/a: it is frozen", "/b: no: it is a queue", "/ct:pending: it is frozen"}}
+	if got := groupedPins(s); !slices.Equal(got, s.Skipped) {
+		t.Errorf("without LeftOut: %q", got)
+	}
+	s.LeftOut = []status.LeftOut{{Pin: "/a", Why: "it is frozen"}, {Pin: "/b", Why: "no: it is a queue"}, {Pin: "/ct:pending", Why: "it is frozen"}}
 	writeStatus(&b, s, nil, time.Now(), detail{}, false)
 	if want := "left out  by patterns of --map\n          - /a, /ct:pending: it is frozen\n          - /b: no: it is a queue\n"; !strings.Contains(b.String(), want) {
 		t.Errorf("want %q in:\n%s", want, b.String())
