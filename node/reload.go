@@ -40,10 +40,10 @@ func (n *Node) Reload(ctx context.Context, c Config) error {
 	given := c
 	c.Maps = option.ReadProfiles(c.Maps)
 	if err := c.Validate(); err != nil {
-		return fmt.Errorf("%w: %w", ErrConfig, err)
+		return option.Invalid(err)
 	}
 	if names := n.config.needsRestart(c); len(names) > 0 {
-		return fmt.Errorf("%w: %s cannot change while the agent runs: restart it, or leave that as it was", ErrConfig, strings.Join(names, ", "))
+		return option.Invalid(fmt.Errorf("%s cannot change while the agent runs: restart it, or leave that as it was", strings.Join(names, ", ")))
 	}
 	here, elsewhere := option.InForce(c.Maps, c.Node)
 	if err := n.flushChanging(ctx, here); err != nil {

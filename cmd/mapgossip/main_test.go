@@ -141,7 +141,7 @@ func TestExitCodes(t *testing.T) {
 
 func TestReportOneLineAFault(t *testing.T) {
 	var stderr strings.Builder
-	err := fmt.Errorf("%w: %w", node.ErrConfig, errors.Join(errors.New("one"), errors.Join(errors.New("two"), errors.New("three"))))
+	err := config.Usage(errors.Join(errors.New("one"), errors.Join(errors.New("two"), errors.New("three"))))
 	if code := report(&stderr, err); code != exitUsage {
 		t.Errorf("code %d, want 2", code)
 	}

@@ -24,12 +24,12 @@ const lengthBytes = 4
 // appendTyped parses a text that must name exactly one key, and appends that key to dst. untyped
 // means that the text is a decimal number for a key without a type. The caller handles IP addresses.
 func (d Declaration) appendTyped(dst []byte, text string, shape *mapwatch.Shape, by *layout.Layout) (longer []byte, untyped bool, err error) {
-	keys, err := Parse(text, *shape, *by)
+	keys, err := parse(text, *shape, *by)
 	if err != nil {
 		if explained := explainAddress(text); addressBytes(shape) > 0 && explained != nil {
 			return nil, false, explained
 		}
-		return nil, false, withoutErrKey(err)
+		return nil, false, err
 	}
 	if keys.Exact() == nil {
 		return nil, false, errors.New("it stands for several keys, and a write needs exactly one: give every field in full")
@@ -125,12 +125,12 @@ func NameValue(text string, size int, by *layout.Layout) string {
 // Value parses a value of the given size, in any form that Parse accepts. Fields that the text
 // omits are zero.
 func Value(text string, size int, by layout.Layout) ([]byte, error) {
-	values, err := Parse(text, mapwatch.Shape{KeyBytes: size}, by)
+	values, err := ParseValues(text, size, by)
 	switch {
 	case strings.TrimSpace(text) == "":
 		return nil, fmt.Errorf("it is empty: give its fields, or %s in hex", phrase.Count(size, "byte"))
 	case err != nil:
-		return nil, withoutErrKey(err)
+		return nil, err
 	case values.Exact() == nil && strings.Contains(text, "/"):
 		return nil, errors.New("a prefix or a mask stands for several values: give every field in full")
 	}
@@ -155,9 +155,4 @@ func onlyReading(k Keys) ([]byte, error) {
 		choices = append(choices, choice)
 	}
 	return nil, fmt.Errorf("it can be %s: give the one that you mean with its 0x", strings.Join(choices, " or "))
-}
-
-// withoutErrKey returns the cause in an error of Parse, for callers that name the subject themselves.
-func withoutErrKey(err error) error {
-	return errors.New(strings.TrimPrefix(err.Error(), ErrKey.Error()+": "))
 }

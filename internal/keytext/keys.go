@@ -53,6 +53,20 @@ type reading struct{ key, mask []byte }
 //
 // In the key of an LPM trie, the bits after the prefix become 0. Errors wrap ErrKey.
 func Parse(text string, shape mapwatch.Shape, by layout.Layout) (Keys, error) {
+	keys, err := parse(text, shape, by)
+	if err != nil {
+		return Keys{}, fmt.Errorf("%w: %w", ErrKey, err)
+	}
+	return keys, nil
+}
+
+// ParseValues is Parse for values of the given size. Its errors do not wrap ErrKey.
+func ParseValues(text string, size int, by layout.Layout) (Keys, error) {
+	return parse(text, mapwatch.Shape{KeyBytes: size}, by)
+}
+
+// parse is Parse for callers that name the subject of an error themselves.
+func parse(text string, shape mapwatch.Shape, by layout.Layout) (Keys, error) {
 	text = strings.TrimSpace(strings.ReplaceAll(text, "\u00a0", " "))
 	if !by.Known() && shape.IsArray() {
 		by = layout.Layout{Kind: layout.Int, Type: "index", Bytes: 4}
@@ -109,19 +123,19 @@ func (p *keyParser) parse(text string, by layout.Layout) error {
 	}
 	switch {
 	case !by.Known() && p.trie:
-		return fmt.Errorf("%w: want a prefix, such as 10.0.0.0/8, or %d bytes in hex; there are no types to read it by", ErrKey, p.bytes)
+		return fmt.Errorf("want a prefix, such as 10.0.0.0/8, or %d bytes in hex; there are no types to read it by", p.bytes)
 	case !by.Known():
 		forms := phrase.Count(p.bytes, "byte") + " in hex"
 		if Decimal("0", p.bytes) != nil {
 			forms += ", a decimal number that fits them"
 		}
-		return fmt.Errorf("%w: want %s, or an address; there are no types to read it by: the map has none, or the agent may not read them", ErrKey, forms)
+		return fmt.Errorf("want %s, or an address; there are no types to read it by: the map has none, or the agent may not read them", forms)
 	case err == nil:
 		err = fmt.Errorf("it makes %s", phrase.Count(len(typed), "byte"))
 	default:
 		err = errors.Unwrap(err) // The caller quotes the text, so the wrapper that quotes it is dropped.
 	}
-	return fmt.Errorf("%w: %w; %s in hex will do, too", ErrKey, err, phrase.Count(p.bytes, "byte"))
+	return fmt.Errorf("%w; %s in hex will do, too", err, phrase.Count(p.bytes, "byte"))
 }
 
 // add records one interpretation of the text, unless it is a duplicate.

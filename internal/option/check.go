@@ -15,6 +15,20 @@ import (
 // ErrConfig means that the configuration is invalid, either in itself or for this cluster.
 var ErrConfig = errors.New("configuration")
 
+// Invalid returns an error that matches ErrConfig, and keeps the message of err. It returns nil for nil.
+func Invalid(err error) error {
+	if err == nil {
+		return nil
+	}
+	return invalid{err}
+}
+
+type invalid struct{ error }
+
+func (e invalid) Is(target error) bool { return target == ErrConfig }
+
+func (e invalid) Unwrap() error { return e.error }
+
 // MaxNameBytes limits the names of maps, groups and profiles.
 const MaxNameBytes = 64
 

@@ -101,7 +101,7 @@ func (k *linkFollower) check(maps option.Set) error {
 		for i := range links {
 			if to := kernels[links[i].To]; to != nil {
 				if err := links[i].Misfit(to); err != nil {
-					faults = append(faults, fmt.Errorf("%w: map %s: %w", option.ErrConfig, c.Name, err))
+					faults = append(faults, option.Invalid(fmt.Errorf("map %s: %w", c.Name, err)))
 				}
 			}
 		}
