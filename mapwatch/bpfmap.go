@@ -14,6 +14,9 @@ type Reason = bpfmap.Reason
 // Options configures a Watch. See [bpfmap.Options].
 type Options = bpfmap.Options
 
+// TypeError is an ErrType with the reason. See [bpfmap.TypeError].
+type TypeError = bpfmap.TypeError
+
 // Batch holds the changes that a Watch delivers together. See [bpfmap.Batch].
 type Batch = bpfmap.Batch
 

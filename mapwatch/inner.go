@@ -101,7 +101,7 @@ func innerIDs(outer Target) ([]uint32, error) {
 	}
 	if info.mapType != unix.BPF_MAP_TYPE_ARRAY_OF_MAPS && info.mapType != unix.BPF_MAP_TYPE_HASH_OF_MAPS {
 		name, _ := describeType(info.mapType)
-		return nil, fmt.Errorf("%w: %s is no outer map but a %s: leave out %s", ErrType, outer, name, innerSuffix)
+		return nil, TypeError{Why: fmt.Sprintf("%s is no outer map but a %s: leave out %s", outer, name, innerSuffix)}
 	}
 	ids, err := readOuter(fd, int(info.keyBytes), int(info.maxEntries))
 	slices.Sort(ids)

@@ -108,9 +108,9 @@ func checkType(mapType uint32) (string, error) {
 	name, reason := describeType(mapType)
 	switch {
 	case name == "":
-		return "", fmt.Errorf("%w: type %d of the kernel is newer than this program: see if a later release supports it", ErrType, mapType)
+		return "", TypeError{Why: fmt.Sprintf("type %d of the kernel is newer than this program: see if a later release supports it", mapType)}
 	case reason != "":
-		return "", fmt.Errorf("%w: %s: %s", ErrType, name, reason)
+		return "", TypeError{Why: name + ": " + reason}
 	}
 	return name, nil
 }

@@ -307,7 +307,7 @@ func (h *Host) checkTrieWalk() error {
 	case err == nil && bytes.Equal(next, key(1)):
 		return nil // the first key, because there is no 3
 	case err == nil || errors.Is(err, unix.ENOENT):
-		return fmt.Errorf("%w: lpm_trie: this kernel confuses prefixes when it walks a trie; take one with \"bpf: Fix exact match conditions in trie_get_next_key()\": 6.13, or a stable one of 2025", ErrType)
+		return TypeError{Why: "lpm_trie: this kernel confuses prefixes when it walks a trie; take one with \"bpf: Fix exact match conditions in trie_get_next_key()\": 6.13, or a stable one of 2025"}
 	}
 	return fmt.Errorf("walk a trie to test the kernel with: %w", err)
 }

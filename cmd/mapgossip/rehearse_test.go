@@ -29,7 +29,7 @@ func TestRehearsalsShown(t *testing.T) {
 		open.Questions = append(open.Questions, node.Question{Map: "flows", Text: name, Cause: "programs pass it to the kernel", Values: "7, 9", Settings: []string{name + ": same", name + ": interface"}})
 	}
 	for _, name := range []string{"lan", "wan"} {
-		open.Questions = append(open.Questions, node.Question{Map: name, Kind: "unshared", Text: name + " is a devmap: add 'local: [name:" + name + "]'", Cause: "is a devmap: add"})
+		open.Questions = append(open.Questions, node.Question{Map: name, Kind: "unshared", Text: name + " is a devmap: add 'local: [name:" + name + "]'", Cause: "is a devmap: add", Local: "local: [name:" + name + "]"})
 	}
 	alike := one(812)
 	alike.OK, alike.Verdict = false, "cannot tell"

@@ -130,7 +130,7 @@ func TestSuggestMaps(t *testing.T) {
 	connections := advisor.Proposal{Shared: true, Why: "state", Withheld: map[string]string{"timer": "2h"}, Because: map[string]string{"refresh": "why"}, Questions: []string{"no element ended"},
 		MapConfig: node.MapConfig{Name: "connections", Target: "/sys/fs/bpf/nat/connections", MapOptions: node.MapOptions{
 			Fields: "value[0:8]: time", Apply: node.ApplyTakeover, IdleTimeout: time.Hour, Refresh: 15 * time.Second, Keeps: "reverse=value[8:14]+0x0000\nbindings=key[0:4]"}}}
-	connections.Advice.Fields = []sample.Advised{{Field: schema.Field{Name: "value[0:8]", Kind: schema.Time}, Reason: "in 12 elements, changes set it", Sure: true}}
+	connections.Advice.Fields = []sample.Advised{{Field: schema.Field{Name: "value[0:8]", Kind: schema.Time}, Reason: "changes set it", Sure: true}}
 	reverse := advisor.Proposal{Shared: true, Questions: connections.Questions, MapConfig: node.MapConfig{Name: "reverse", Target: "name:reverse"}}
 	bindings := advisor.Proposal{Shared: true, MapConfig: node.MapConfig{Name: "bindings", Target: "name:binding/*", MapOptions: node.MapOptions{PerCPU: node.PerCPUAny, Timer: 90 * time.Second, Types: "nat.o"}}}
 	bindings.Fields = "value.packets: local"

@@ -43,8 +43,8 @@ func classify(o *observation) *candidate {
 		c.Why = "settings that the loader has frozen"
 	case c.err != nil:
 		c.Why = "it could not be read"
-		if _, why, is := strings.Cut(c.err.Error(), mapwatch.ErrType.Error()+": "); is {
-			c.Why = why
+		if refused, is := errors.AsType[mapwatch.TypeError](c.err); is {
+			c.Why = refused.Why
 		} else {
 			c.ask("%v", c.err)
 		}

@@ -134,8 +134,8 @@ func TestPropose(t *testing.T) {
 		}
 	}
 	all := []observation{
-		{target: "/sys/fs/bpf/nat/events", err: fmt.Errorf("open map: %w: ringbuf: it is a stream", mapwatch.ErrType)},
-		{target: "/sys/fs/bpf/nat/free", err: fmt.Errorf("open map: %w: queue: its elements have no keys", mapwatch.ErrType), pool: free,
+		{target: "/sys/fs/bpf/nat/events", err: fmt.Errorf("open map: %w", mapwatch.TypeError{Why: "ringbuf: it is a stream"})},
+		{target: "/sys/fs/bpf/nat/free", err: fmt.Errorf("open map: %w", mapwatch.TypeError{Why: "queue: its elements have no keys"}), pool: free,
 			queueUses: []code.Use{{Member: code.Member{At: 2, Bytes: 2}, Does: code.StoresOther}}},
 		{target: "/sys/fs/bpf/nat/broken", err: errors.New("no way")},
 	}

@@ -48,7 +48,8 @@ const ifOneActive = ". This configuration is right with one active host or with 
 func askTakeover(all []Proposal, evidence string) {
 	for i := range all {
 		if p := &all[i]; evidence != "" && p.Shared && (p.IdleTimeout > 0 || p.Refresh > 0) && !option.HasInner(p.MapConfig) {
-			p.ask("%s%s", evidence, ifOneActive)
+			p.takeoverQuestion = evidence + ifOneActive
+			p.ask("%s", p.takeoverQuestion)
 			return
 		}
 	}
@@ -59,7 +60,7 @@ func askTakeover(all []Proposal, evidence string) {
 func ProposeTakeover(all []Proposal) {
 	for i := range all {
 		p := &all[i]
-		p.Questions = slices.DeleteFunc(p.Questions, func(q string) bool { return strings.HasSuffix(q, ifOneActive) })
+		p.Questions = slices.DeleteFunc(p.Questions, func(q string) bool { return q == p.takeoverQuestion })
 		switch {
 		case !p.Shared:
 		case option.HasInner(p.MapConfig):

@@ -170,7 +170,7 @@ func (i Interfaces) name(index uint64) (name interfaceName, known bool) {
 // without a name is not: it is the bytes of a key or a value, which can be anything.
 func missingInterface(name string) error {
 	err := &MissingInterface{Name: name}
-	if _, unknown := unknownIndex(name); unknown {
+	if !err.HasName() {
 		return private.Hide(err, "it has an interface index (see the agent's log) of the host that wrote it, which had no such interface")
 	}
 	return err

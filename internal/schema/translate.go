@@ -401,6 +401,12 @@ type MissingInterface struct {
 	Of   string // if set, the interface that has Name as an altname, which a key cannot use
 }
 
+// HasName reports whether the host that wrote the entry had a name for the interface.
+func (e *MissingInterface) HasName() bool {
+	_, unknown := unknownIndex(e.Name)
+	return !unknown
+}
+
 func (e *MissingInterface) Error() string {
 	if index, unknown := unknownIndex(e.Name); unknown {
 		return fmt.Sprintf("it has interface index %d of the host that wrote it, which had no such interface", index)

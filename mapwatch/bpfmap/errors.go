@@ -2,6 +2,13 @@ package bpfmap
 
 import "errors"
 
+// TypeError is an ErrType with the reason.
+type TypeError struct{ Why string }
+
+func (e TypeError) Error() string { return ErrType.Error() + ": " + e.Why }
+
+func (e TypeError) Unwrap() error { return ErrType }
+
 // Sentinel errors. The error that wraps one says what was tried and what the
 // user can do.
 var (

@@ -213,7 +213,7 @@ func (k *Kernel) Inner(text string) ([]string, error) {
 	maps, ok := k.outer[outer.Path]
 	if !ok {
 		if _, err = k.findLocked(outer, nil); err == nil {
-			err = fmt.Errorf("%w: it is no outer map", mapwatch.ErrType)
+			err = mapwatch.TypeError{Why: "it is no outer map"}
 		}
 		return nil, fmt.Errorf("find inner maps %s: %w", text, err)
 	}
@@ -256,7 +256,7 @@ func (k *Kernel) openLocked(target mapwatch.Target, text string, old *Map) (mapw
 	case mapwatch.TypeHash, mapwatch.TypeLRUHash, mapwatch.TypeArray, mapwatch.TypeLPMTrie, mapwatch.TypeRHash,
 		mapwatch.TypePerCPUHash, mapwatch.TypeLRUPerCPUHash, mapwatch.TypePerCPUArray:
 	default:
-		return nil, fmt.Errorf("open map %s: %w: %s", text, mapwatch.ErrType, m.shape.Type)
+		return nil, fmt.Errorf("open map %s: %w", text, mapwatch.TypeError{Why: m.shape.Type})
 	}
 	shape := m.shape
 	shape.Target = text

@@ -20,6 +20,7 @@ type Finding struct {
 	// An audit of the programs sets the remaining fields for a rehearsal. They are empty in a Status.
 	Setting string   `json:"-"` // Setting is the configuration line that resolves the finding, if one is known.
 	Answers []string `json:"-"` // Answers are configuration lines, any one of which resolves a question.
+	Detail  string   `json:"-"` // Detail is the Evidence about suspect bytes without the map's name.
 	Cause   string   `json:"-"` // Cause is the part of a question's text that other questions can have in common.
 	Values  string   `json:"-"` // Values has a few samples of suspect bytes.
 }

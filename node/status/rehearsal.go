@@ -77,6 +77,8 @@ type Question struct {
 	// safest.
 	Settings []string `json:"settings"`
 
+	// Local is the line that declares a map local, if Text ends in that line.
+	Local string `json:"local,omitempty"`
 	// Cause is the part of Text that questions about other bytes or maps can have in common. Values
 	// has a few sampled values of the bytes in question.
 	Cause  string `json:"cause,omitempty"`

@@ -205,7 +205,8 @@ func (r *Result) account(ctx context.Context, in reach, replicated, allocators [
 			m.before = "add '" + share + "' to the maps, and restart the agents with CAP_SYS_ADMIN, which a map of maps needs"
 		}
 		allocates, free := advisor.SuspectAllocator(m.target(), m.Type, m.uses)
-		if m.before != "" && strings.Contains(free, m.target()) {
+		takesFree := m.Type == mapwatch.TypeArray || mapwatch.IsFreeList(m.Type)
+		if m.before != "" && allocates != "" && takesFree {
 			free = "if the map allocates ports or addresses, it needs the option free. For that, " + m.before
 		}
 		m.risky = m.filled || allocates != ""

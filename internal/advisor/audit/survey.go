@@ -49,7 +49,7 @@ func Answer(ctx context.Context, s Setup, pin, name string) (answer status.Surve
 		}
 	}
 	for _, f := range append(r.Findings.OfCode(status.CodeMissingField), r.guesses...) {
-		answer.Suspects = append(answer.Suspects, status.Suspect{Map: f.Map, Evidence: strings.TrimPrefix(f.Evidence, "map "+f.Map+": "), Settings: f.Answers})
+		answer.Suspects = append(answer.Suspects, status.Suspect{Map: f.Map, Evidence: cmp.Or(f.Detail, f.Evidence), Settings: f.Answers})
 	}
 	return answer, ctx.Err()
 }

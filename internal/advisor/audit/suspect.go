@@ -28,7 +28,7 @@ const probeMark = " of map "
 // line that resolves it.
 func suspectBytes(mapName, evidence string, answers []string) status.Finding {
 	return status.Finding{Map: mapName, Code: status.CodeMissingField, Severity: finding.Suspect, Evidence: "map " + mapName + ": " + evidence,
-		Remedy: "add " + strings.Join(answers, ", or "), Setting: answers[0], Answers: answers}
+		Remedy: "add " + strings.Join(answers, ", or "), Setting: answers[0], Answers: answers, Detail: evidence}
 }
 
 const unaccounted = ", and the map's 'fields' do not account for that"
@@ -143,6 +143,7 @@ func (s Setup) weighAll(ctx context.Context, m Map, member string, theirs []stat
 			continue
 		}
 		fields, _ := schema.ParseFields(their.Settings[0])
+		// The protocol has no field for a guess: its Evidence ends in these words.
 		reason, isGuess := strings.CutSuffix(their.Evidence, unaccounted)
 		if len(fields) == 1 && isGuess {
 			w := m.sampler.Samples()
@@ -156,25 +157,34 @@ func (s Setup) weighAll(ctx context.Context, m Map, member string, theirs []stat
 			list = append(list, suspectBytes(m.Name, "on "+member+", "+their.Evidence, their.Settings))
 		}
 	}
+	ofPart := make(map[string][]int) // ofPart has the positions of the findings about the key, and about the value.
 	for _, f := range all {
-		list = append(list, s.weigh(ctx, m, f, ask)...)
+		part := "value"
+		if strings.HasPrefix(f.Name, "key") {
+			part = "key"
+		}
+		for _, found := range s.weigh(ctx, m, f, ask) {
+			ofPart[part] = append(ofPart[part], len(list))
+			list = append(list, found)
+		}
 	}
-	m.offerOneLine(list, "key")
-	m.offerOneLine(list, "value")
+	for part, about := range ofPart {
+		m.offerOneLine(list, about, part)
+	}
 	return list
 }
 
 // offerOneLine lets the user answer all questions about a map's key, or about its value, with one
-// configuration line such as "value: same". It prepends that line to the answers of each finding.
-// It does so only if there are several findings, and the first answer to each either declares the
-// bytes the same on all hosts or confirms a field that is already local.
-func (m Map) offerOneLine(list status.Findings, part string) {
+// configuration line such as "value: same". It prepends that line to the answers of the findings at
+// the positions in about. It does so only if there are several, and the first answer to each either
+// declares the bytes the same on all hosts or confirms a field that is already local.
+func (m Map) offerOneLine(list status.Findings, about []int, part string) {
 	whole := schema.Field{Name: part, Kind: schema.Same}
-	var about []*status.Finding
-	for i, f := range list {
-		if !strings.HasPrefix(f.Evidence, "map "+m.Name+": "+part) {
-			continue
-		}
+	if len(about) < 2 {
+		return
+	}
+	for _, i := range about {
+		f := list[i]
 		first, err := schema.ParseFields(f.Setting)
 		if err != nil || len(first) != 1 || f.Severity != finding.Suspect {
 			return
@@ -185,9 +195,8 @@ func (m Map) offerOneLine(list status.Findings, part string) {
 		} else if hasField || first[0].Kind != schema.Same {
 			return
 		}
-		about = append(about, &list[i])
 	}
-	for i := 0; i < len(about) && len(about) > 1; i++ {
-		about[i].Answers = slices.Insert(about[i].Answers, 0, part+": "+whole.String())
+	for _, i := range about {
+		list[i].Answers = slices.Insert(list[i].Answers, 0, part+": "+whole.String())
 	}
 }

@@ -5,8 +5,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
@@ -296,19 +296,20 @@ func missingName(m *Map, e crdt.Entry) (kind, why string) {
 	if err == nil {
 		return "", ""
 	}
-	why, waits := strings.CutSuffix(private.Reveal(err), ": the entry waits for it")
-	if errors.As(err, new(*schema.MissingRow)) {
-		if waits {
-			why += ": add that row on this host"
+	if row, is := errors.AsType[*schema.MissingRow](err); is {
+		if row.Content == nil || row.Removed {
+			return status.ObstacleRow, row.Revealed()
 		}
-		return status.ObstacleRow, why
+		return status.ObstacleRow, fmt.Sprintf("table %s has no row with %s=0x%x: add that row on this host", row.Table, row.By, row.Content)
 	}
-	var missing *schema.MissingInterface
-	switch {
-	case !waits || !errors.As(err, &missing):
-	case keyErr != nil: // An interface in a key must match by its main name, not by an altname.
+	missing, is := errors.AsType[*schema.MissingInterface](err)
+	if !is || !missing.HasName() || missing.Of != "" {
+		return status.ObstacleInterface, private.Reveal(err)
+	}
+	why = "this host has no interface " + missing.Name
+	if keyErr != nil { // An interface in a key must match by its main name, not by an altname.
 		why += ", which is in keys: create it, or rename the one in its place: ip link set dev NAME name " + missing.Name
-	default:
+	} else {
 		why += ": create it, or give the one in its place this second name: ip link property add dev NAME altname " + missing.Name
 	}
 	return status.ObstacleInterface, why

@@ -338,15 +338,15 @@ func (w *Watched) inferCounter(of word, all [][]timedNumber) *Advised {
 	if grown < FewElements || w.reads > maxState && len(distinct) < maxState {
 		return nil
 	}
-	found := &Advised{Field: schema.Field{Name: of.name, Kind: schema.Local}, Reason: fmt.Sprintf("it grew repeatedly in %d elements, like a counter of packets or bytes", grown)}
+	found := &Advised{Field: schema.Field{Name: of.name, Kind: schema.Local}, Reason: likeCounter}
 	if flags := steadyBits(all); flags > 0 {
 		found.Bits = fmt.Sprintf("%d-%d", flags, 8*of.bytes-1)
-		found.Reason += asFlags
+		found.Reason += "; the bits below did not change, as flags"
 	}
 	return found
 }
 
-const asFlags = "; the bits below did not change, as flags"
+const likeCounter = "it grew repeatedly, like a counter of packets or bytes"
 
 // steadyBits returns how many of the lowest bits never changed, or 0 if those bits were 0 in all
 // elements. Some programs keep flags in the low bits of a counter.

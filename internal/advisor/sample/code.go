@@ -226,7 +226,7 @@ func (w *Watched) weighCode(of word, found *Advised, question string) (*Advised,
 	}
 	if found != nil && found.Bits != "" && t.adds && !t.reads {
 		// The low bits are not flags. They stayed constant because all packets had one size.
-		found = &Advised{Field: schema.Field{Name: of.name, Kind: schema.Local}, Reason: strings.TrimSuffix(found.Reason, asFlags)}
+		found = &Advised{Field: schema.Field{Name: of.name, Kind: schema.Local}, Reason: likeCounter}
 	}
 	if found == nil && question == "" && !of.inKey() && of.bytes >= 4 && t.adds && !t.subtracts && !t.resets && !t.reads && !t.sent && !strings.Contains(strings.ToLower(of.name), "ref") {
 		found = &Advised{Field: schema.Field{Name: of.name, Kind: schema.Local}, Reason: "programs count there, and decide nothing by it"}

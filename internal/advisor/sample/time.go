@@ -51,13 +51,13 @@ func (w *Watched) inferTime(of word, all [][]timedNumber, late int64) (_ *Advise
 			return nil, fmt.Sprintf("may count %s since this host booted, which was only a moment ago: try again in %s", cmp.Or(unit, text), youngHost*time.Second)
 		}
 		most = set + ahead
-		found = &Advised{Field: schema.Field{Name: of.name, Kind: schema.Time, Unit: text}, Reason: fmt.Sprintf("in %d elements, changes set it to this host's monotonic clock", set), Sure: true, present: ahead == 0}
+		found = &Advised{Field: schema.Field{Name: of.name, Kind: schema.Time, Unit: text}, Reason: "changes set it to this host's monotonic clock", Sure: true, present: ahead == 0}
 		if (text == "s" || text == "jiffies/256") && !repeats(all) {
 			found.Sure = false // The number may be a serial number of connections that arrive at a steady rate.
 		}
 		found.ahead = ahead > 0
 		if found.ahead {
-			found.Reason = fmt.Sprintf("in %d elements, it is set like a deadline: this host's monotonic clock plus a fixed timeout", ahead)
+			found.Reason = "it is set like a deadline: this host's monotonic clock plus a fixed timeout"
 			found.Sure = text == "" && namesEnd(of.name)
 		}
 	}
@@ -65,7 +65,7 @@ func (w *Watched) inferTime(of word, all [][]timedNumber, late int64) (_ *Advise
 		return found.orLocal(of), ""
 	}
 	if near := w.nearTime(of, all); near > 0 {
-		found = &Advised{Field: schema.Field{Name: of.name, Kind: schema.Time}, Reason: fmt.Sprintf("in %d elements, it is %s", near, nearClock), ahead: true}
+		found = &Advised{Field: schema.Field{Name: of.name, Kind: schema.Time}, Reason: "it is " + nearClock, ahead: true}
 		if namesTime(of.name) {
 			found.Reason = namedAndNear
 		}
