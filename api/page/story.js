@@ -25,7 +25,7 @@ export function show(answer, now, members, hasRoles) {
   sentences(held, sorted, without, now);
   byID('story').hidden = false;
   const rows = held.map(h => row(h, sorted[0]?.entry, now, standbys.has(h.node)));
-  const groups = isLarge(held) ? groupBy(rows, ([, has, , , , kernel]) => [has.text, kernel.tone, kernel.text?.split(':')[0]].join()) : [{shown: rows}];
+  const groups = isLarge(held) ? groupBy(rows, ([, has, , , , kernel]) => [has.text, kernel.tone, kernel.kind ?? kernel.text].join()) : [{shown: rows}];
   fill(byID('story').tBodies[0], groups.flatMap(({shown, omitted}) => omitted ? [...shown, [{text: `${omitted} more`, tone: 'note'}, shown[0][1], '', '', '', '']] : shown));
 }
 
@@ -69,15 +69,15 @@ function row(h, newest, now, standby) {
   ];
 }
 
-// kernel compares the kernel map with the entry.
+// kernel compares the kernel map with the entry. A cell that quotes a value has a kind, by which rows are grouped.
 function kernel(e, standby) {
   if (e.pending) return {text: 'not yet: it waits to be written', tone: 'bad'};
   if (e.evicted) return {text: 'evicted to make room', tone: 'worry'};
   const k = e.kernel;
   if (!k) return 'unknown';
-  if (e.deleted) return k.present ? {text: `still there: ${k.value_text || k.value}`, tone: 'mono bad'} : {text: 'gone, too', tone: 'good'};
+  if (e.deleted) return k.present ? {kind: 'still there', text: `still there: ${k.value_text || k.value}`, tone: 'mono bad'} : {text: 'gone, too', tone: 'good'};
   if (!k.present) return standby ? 'waits for a takeover' : {text: 'not there', tone: 'bad'};
-  return k.alike || k.value === e.value ? {text: 'the same value', tone: 'good'} : {text: `another value: ${k.value_text || k.value}`, tone: 'mono bad'};
+  return k.alike || k.value === e.value ? {text: 'the same value', tone: 'good'} : {kind: 'another value', text: `another value: ${k.value_text || k.value}`, tone: 'mono bad'};
 }
 
 // say shows one sentence in place of the table.

@@ -15,9 +15,9 @@ export const isDown = m => m.absent || m.state === 'dead';
 // sayDown changes the sentences of a status, so that the page has one word for a member that is down.
 // The agent's own sentences stay, because scripts read them.
 export function sayDown(status) {
-  const reasons = new Map([['is dead', 'is down'], ['stopped, and is not back', 'is down after a clean stop']]);
+  const words = {dead: 'is down', left: 'is down after a clean stop'};
   const down = status.members.filter(isDown);
-  for (const m of down) m.why_not = m.why_not?.map(why => reasons.get(why) ?? why);
+  for (const m of down.filter(m => m.state in words && m.why_not?.length)) m.why_not[0] = words[m.state]; // The first reason is the state.
   for (const f of status.findings.filter(f => f.code === 'member-silent' && down.some(m => m.node === f.member))) {
     const said = f.evidence;
     f.evidence = `${f.member} is down`;
