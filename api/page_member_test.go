@@ -45,7 +45,7 @@ func TestPageOfDeadMember(t *testing.T) {
 	a := wellFake()
 	dead := node.Member{Node: "lb-3", State: "dead", Absent: true, WhyNot: []string{"is dead"}, Room: []node.Room{{Map: "flows", MaxEntries: 8}}}
 	a.status.InSync, a.status.Members = false, append(a.status.Members, dead, node.Member{Node: "lb-4", State: "left"})
-	a.status.Maps = append(a.status.Maps, node.MapStatus{Name: "other", Members: 2, MembersAlive: 2, MaxEntries: 8, Bound: true})
+	a.status.Maps = append(a.status.Maps, node.MapStatus{Name: "other", Members: 2, MembersAlive: 2, Expected: 2, MaxEntries: 8, Bound: true})
 	origin, _ := serveFake(t, a, "127.0.0.1:0")
 	p := openTab(t, chromium(t), screens()[0], origin)
 	p.rows("#maps tbody tr", 2)

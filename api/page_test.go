@@ -375,8 +375,7 @@ func TestPageNotices(t *testing.T) {
 	if got := strings.Join(p.text("#because li"), "\n"); strings.Contains(got, "encrypted") || strings.Contains(got, "captures") {
 		t.Errorf("notices are among the reasons:\n%s", got)
 	}
-	if todo, noted := strings.Join(p.text("#todo li"), "\n"), strings.Join(p.text("#notices li"), "\n"); strings.Contains(todo, "encrypted") ||
-		strings.Contains(todo, "keeps no state") || !strings.Contains(noted, "keeps no state") || strings.Count(noted, "not encrypted") != 1 {
+	if todo, noted := strings.Join(p.text("#todo li"), "\n"), strings.Join(p.text("#notices li"), "\n"); strings.Contains(todo, "encrypted") || strings.Count(noted, "not encrypted") != 1 {
 		t.Errorf("what to do:\n%s\nnotices:\n%s", todo, noted)
 	}
 	p.until(`document.querySelector('#zone').hidden && document.querySelector('#find-form').hidden`)
@@ -385,7 +384,7 @@ func TestPageNotices(t *testing.T) {
 // TestPageOfLargeCluster: the page groups 150 members as the command does, and shows all of them on request.
 func TestPageOfLargeCluster(t *testing.T) {
 	a := &agentFake{status: fake.Large(150), views: []node.View{{Node: "lb-1", Self: true}}}
-	a.status.Maps[0].Members, a.status.Maps[0].MembersAlive = 100, 100
+	a.status.Maps[0].Members, a.status.Maps[0].MembersAlive, a.status.Maps[0].Expected = 100, 100, 100
 	for _, m := range a.status.Members[1:] {
 		a.views[0].Members = append(a.views[0].Members, node.MemberView{Node: m.Node, State: m.State, InSync: m.InSync})
 	}

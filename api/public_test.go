@@ -196,7 +196,7 @@ func (s *stage) wantLogged(text string) {
 
 // declaredCodes returns the codes of all findings.
 func declaredCodes(t *testing.T) (codes []status.Code) {
-	source, err := os.ReadFile("../internal/finding/code.go")
+	source, err := os.ReadFile("../node/status/code.go")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -81,6 +81,9 @@ type (
 	// Status is the state of this member and its view of the cluster.
 	// See [github.com/mapgossip/mapgossip/node/status.Status].
 	Status = status.Status
+	// Finding is one fact about a host that an operator should know.
+	// See [github.com/mapgossip/mapgossip/node/status.Finding].
+	Finding = status.Finding
 	// Member is one member of the cluster as this one sees it.
 	// See [github.com/mapgossip/mapgossip/node/status.Member].
 	Member = status.Member

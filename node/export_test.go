@@ -60,8 +60,8 @@ func (n *Node) Target(name string) (MapConfig, bool) {
 	return c.MapConfig, known
 }
 
-// LeftOut returns why patterns skip each pin, and which pins they skip on purpose.
-func (n *Node) LeftOut() (why map[string]string, intended map[string]bool) {
+// SkippedPins returns why patterns skip each pin, and which pins they skip on purpose.
+func (n *Node) SkippedPins() (why map[string]string, intended map[string]bool) {
 	return n.patterns.found.skipped, n.patterns.found.intended
 }
 

@@ -40,7 +40,7 @@ func wantFinding(t *testing.T, n *nodetest.Member, code status.Code, text string
 	if len(found) != min(len(text), 1) {
 		t.Fatalf("%s has %+v, want %s with %q", n.Name, found, code, text)
 	}
-	if text != "" && (!strings.Contains(found[0].Evidence, text) || strings.Count(strings.Join(s.Advice, "\n"), text) != 1) {
+	if text != "" && (!strings.Contains(found[0].String(), text) || strings.Count(strings.Join(s.Advice, "\n"), text) != 1) {
 		t.Errorf("%s has %+v and the advice %q, want %q", n.Name, found, s.Advice, text)
 	}
 }
@@ -134,7 +134,7 @@ func TestAbsentMapHasItsCode(t *testing.T) {
 			t.Fatal(err)
 		}
 		about := slices.DeleteFunc(s.Findings, func(f status.Finding) bool { return f.Map != "late" })
-		if len(about) != 1 || about[0].Code != "map-absent" || !strings.Contains(about[0].Remedy, "nothing is at /sys/fs/bpf/late") {
+		if len(about) != 2 || about[0].Code != "map-absent" || about[1].Code != "unfit" || !strings.Contains(about[0].Remedy, "nothing is at /sys/fs/bpf/late") {
 			t.Errorf("the findings about the map are %+v", about)
 		}
 	})

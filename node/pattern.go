@@ -37,7 +37,7 @@ type matcher struct {
 	forgetAfter time.Duration
 
 	found   patterns
-	skipped atomic.Pointer[[]status.LeftOut] // see Node.Skipped
+	skipped atomic.Pointer[[]status.LeftOut] // see Node.LeftOut
 }
 
 // hasEnded reports whether a map has no pin here, and no other living member has it.
@@ -406,16 +406,25 @@ func (mt *matcher) expected(saved map[string]mapMeta) (targets option.Set) {
 	return targets
 }
 
-// Skipped returns the pins that patterns match and that are not replicated, each with the reason:
+// Skipped returns the result of LeftOut as sentences.
+func (n *Node) Skipped() []string {
+	lines := []string{}
+	for _, pin := range n.LeftOut() {
+		lines = append(lines, pin.String())
+	}
+	return lines
+}
+
+// LeftOut returns the pins that patterns match and that are not replicated, each with the reason:
 // what a pattern leaves out on purpose, and what cannot be replicated.
-func (n *Node) Skipped() []status.LeftOut {
+func (n *Node) LeftOut() []status.LeftOut {
 	if list := n.patterns.skipped.Load(); list != nil {
 		return slices.Clone(*list)
 	}
 	return nil
 }
 
-// list returns what Skipped does. targets are the maps that are replicated.
+// list returns what LeftOut does. targets are the maps that are replicated.
 func (p patterns) list(targets option.Set) (list []status.LeftOut) {
 	for pin, why := range p.skipped {
 		list = append(list, status.LeftOut{Pin: pin, Why: why})

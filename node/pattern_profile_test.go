@@ -33,7 +33,7 @@ func TestProfileFileLocal(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer n.Close()
-		if skipped, intended := n.LeftOut(); len(skipped) != 2 || !intended[dir+"flow_stats"] || intended[dir+"other"] {
+		if skipped, intended := n.SkippedPins(); len(skipped) != 2 || !intended[dir+"flow_stats"] || intended[dir+"other"] {
 			t.Errorf("skipped %q, on purpose %v", skipped, intended)
 		}
 	})
@@ -122,7 +122,7 @@ func TestProfile(t *testing.T) {
 		if len(fields) != 2 || fields["qer_map"] != placed || fields["far_map"] != "" {
 			t.Errorf("the pattern stands for %q", fields)
 		}
-		skipped, _ := n.LeftOut()
+		skipped, _ := n.SkippedPins()
 		if why := skipped["/sys/fs/bpf/upf/other"]; !strings.Contains(why, "profile eupf knows no map other") {
 			t.Errorf("the other map was skipped because %q", why)
 		}

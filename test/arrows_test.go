@@ -94,7 +94,7 @@ var bans = []struct {
 	{"internal/hostmap", module + "/node", []string{module + "/node/reconcile"}, "hostmap knows nothing of the Node"},
 	{"internal/inspect", module + "/node", []string{module + "/node/reconcile", module + "/node/status"}, "inspect sees the replicator only through a Source"},
 	{"internal/edit", module + "/node", []string{module + "/node/reconcile", module + "/node/status"}, "edit sees the replicator only through Map.Call"},
-	{"node/internal", module + "/node", []string{module + "/node/internal/feature", module + "/node/reconcile"}, "a feature sees the Node only through package feature, and knows no other feature"},
+	{"node/internal", module + "/node", []string{module + "/node/internal/feature", module + "/node/reconcile", module + "/node/status"}, "a feature sees the Node only through package feature, and knows no other feature"},
 	{"node/internal/feature", module + "/gossip", nil, "the view of a map has no members in it"},
 	{"node/internal/detect", module + "/gossip", nil, "detect reads the kernel maps of one host, and knows no members"},
 	{"internal/textfile", module, nil, "textfile reads text, and knows no format"},
