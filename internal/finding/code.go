@@ -96,6 +96,7 @@ var codeTraits = map[status.Code]trait{
 	status.CodeEntriesMissing:  quiet,
 	status.CodeFutureEntries:   quiet,
 	status.CodeHandover:        quiet | minor | redundancy,
+	status.CodeHeldBack:        quiet,
 	status.CodeLayout:          quiet,
 	status.CodeMapAbsent:       quiet,
 	status.CodeMapAlone:        quiet,

@@ -60,6 +60,7 @@ const (
 	CodeEntriesMissing  Code = "entries-missing"
 	CodeFutureEntries   Code = "future-entries"
 	CodeHandover        Code = "handover"
+	CodeHeldBack        Code = "held-back"
 	CodeLayout          Code = "layout"
 	CodeMapAbsent       Code = "map-absent"
 	CodeMapAlone        Code = "map-alone"

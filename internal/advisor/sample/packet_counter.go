@@ -107,14 +107,11 @@ func (w *Watched) clockWords(fields []schema.Field) (times []word) {
 // refutesCounter reports whether the name of a number or the programs' code shows another purpose: a
 // time, a reference count, a sequence number, a port counter, or the window of a rate limit.
 func (w *Watched) refutesCounter(of word, t evidence) bool {
-	other := func(u code.Use) bool {
-		return !u.Key && schema.Overlap(u.At, u.Bytes, of.at, of.bytes) && (isClock(u) || u.Does == code.GoesRound || u.Does == code.GoesBetween || u.Does == code.MakesKeys)
-	}
 	// An addition through a pointer that may lead to several numbers looks like any other store. So
 	// in a map that affects no packet, such stores leave the decision to the samples.
 	overwritten := t.resets && !t.counts && !Does(w.Uses, code.Inert)
 	inWindow := t.resets && t.counts && slices.ContainsFunc(w.Uses, isClock)
-	return t.subtracts || t.sent || overwritten || inWindow || slices.ContainsFunc(w.Uses, other) ||
+	return t.subtracts || t.sent || overwritten || inWindow || w.hasOtherPurpose(of.at, of.bytes) ||
 		namesTime(of.name) || strings.HasPrefix(strings.ToLower(memberName(of.name)), "ref")
 }
 
