@@ -62,6 +62,26 @@ func TestRefusedAfterItLeft(t *testing.T) {
 	})
 }
 
+// TestWayOfRefusedMemberOfRoster: a member that is known only from a roster has no path to check, and
+// its refusal still says why it is not back.
+func TestWayOfRefusedMemberOfRoster(t *testing.T) {
+	virtual(t, lan, func(t *testing.T, w *world) {
+		with := func(key byte, seeds ...string) func(*Config) {
+			return func(c *Config) { patient(seeds...)(c); c.Keyring = [][]byte{bytes.Repeat([]byte{key}, 32)} }
+		}
+		a, b := w.start("a", addrA, with(1, addrA)), w.start("b", addrB, with(1, addrA))
+		within(t, time.Minute, "two members", w.sees(2))
+		w.kill(b)
+		within(t, 5*time.Minute, "b is dead", func() bool { return stateOf(a, "b") == StateDead })
+		time.Sleep(10 * time.Minute) // The list of memberlist forgets b.
+		c := w.start("c", addrC, with(1, addrA))
+		within(t, time.Minute, "c knows b", func() bool { return stateOf(c, "b") == StateDead })
+		w.start("b", addrB, with(2, addrC))
+		want := []Way{{Node: "b", Addr: addrB, Fault: OtherKey, Refused: otherKey}}
+		within(t, time.Minute, "c says why b is not back", func() bool { return reflect.DeepEqual(c.paths.Faults(), want) })
+	})
+}
+
 // TestWayOfReturned: what was wrong while a member was lost says nothing once it is back.
 func TestWayOfReturned(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {

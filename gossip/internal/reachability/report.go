@@ -70,14 +70,7 @@ func (c *Checker) Faults() (faults []Diagnosis) {
 	members := c.cfg.Members()
 	callers := c.cfg.Network.Callers()
 	now := time.Now()
-	for _, m := range members {
-		if !m.Stopped {
-			continue
-		}
-		if why := c.cfg.Network.Refusal(m.host()); why != "" { // The agent has restarted with another key or cluster name.
-			faults = append(faults, Diagnosis{Node: m.Node, Addr: m.Addr, Fault: OtherKey, Refused: why})
-		}
-	}
+	all := members
 	members = expected(members)
 	stranger := unknownCaller(callers, members)
 
@@ -113,6 +106,16 @@ func (c *Checker) Faults() (faults []Diagnosis) {
 			d.Node = m.Node
 			d.Addr = m.Addr
 			faults = append(faults, d)
+		}
+	}
+	// No check covers a member that has stopped, or that only a roster names. Its agent may run all
+	// the same, with another key, another cluster name or an outdated release.
+	for _, m := range all {
+		if m.Alive || slices.ContainsFunc(faults, func(d Diagnosis) bool { return d.Node == m.Node }) {
+			continue
+		}
+		if why := c.cfg.Network.Refusal(m.host()); why != "" && (m.Stopped || m.Expected) {
+			faults = append(faults, Diagnosis{Node: m.Node, Addr: m.Addr, Fault: OtherKey, Refused: why})
 		}
 	}
 	slices.SortFunc(faults, func(a, b Diagnosis) int { return cmp.Or(cmp.Compare(a.Node, b.Node), cmp.Compare(a.Addr, b.Addr)) })
