@@ -79,7 +79,9 @@ func (au *auditor) setup() audit.Setup {
 			// The map can have a timer although its option is not set, because idle-timeout can
 			// imply it.
 			c.Timer = b.Translation().TimerIdle()
-			s.Maps = append(s.Maps, audit.NewMap(c, b.Kernel, b.Kernel.IDs(), au.sampling.newView()))
+			m := audit.NewMap(c, b.Kernel, b.Kernel.IDs(), au.sampling.newView())
+			m.HadProgram = au.maps.hadProgram(b)
+			s.Maps = append(s.Maps, m)
 		}
 	}
 	return s

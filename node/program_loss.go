@@ -40,8 +40,8 @@ func (u usedMaps) ofBoot(boot string) usedMaps {
 func (pl *programLoss) hasListing() bool { return pl.inUse != nil }
 
 // hadProgram reports whether a program has used the present kernel map of b.
-func (pl *programLoss) hadProgram(b *binding) bool {
-	was, used := pl.maps.used[b.Name]
+func (tb *table) hadProgram(b *binding) bool {
+	was, used := tb.used[b.Name]
 	return used && b.Kernel != nil && was.ID == writtenID(b)
 }
 
@@ -49,7 +49,7 @@ func (pl *programLoss) hadProgram(b *binding) bool {
 // finding of its own.
 func (pl *programLoss) isLost(b *binding) bool {
 	hasOtherFinding := b.gone != nil || b.staleBy != 0
-	return pl.hasListing() && pl.hadProgram(b) && !pl.inUse[writtenID(b)] && !hasOtherFinding
+	return pl.hasListing() && pl.maps.hadProgram(b) && !pl.inUse[writtenID(b)] && !hasOtherFinding
 }
 
 // show posts or clears the finding of one map.
@@ -67,7 +67,7 @@ func (pl *programLoss) take(inUse map[uint32]bool) {
 	pl.forgetRemoved()
 	for b := range pl.maps.withKernel() {
 		_, wanted := pl.maps.target(b.Name)
-		if wanted && inUse[writtenID(b)] && !pl.hadProgram(b) {
+		if wanted && inUse[writtenID(b)] && !pl.maps.hadProgram(b) {
 			pl.maps.used[b.Name] = kernelMapID{pl.boot(), writtenID(b)}
 			pl.unsaved = true
 		}

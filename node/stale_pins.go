@@ -74,7 +74,7 @@ func (sp *stalePins) maintain(_ context.Context, m *feature.Map, now int64) {
 	if sp.running || b.Kernel == nil {
 		return
 	}
-	isNew := now-sp.boundAt < int64(staleCheckInterval) && !sp.loss.hadProgram(b)
+	isNew := now-sp.boundAt < int64(staleCheckInterval) && !sp.maps.hadProgram(b)
 	awaitsProgram := sp.loss.isLost(b) || (isNew && sp.loss.hasListing())
 	if now >= sp.due || awaitsProgram {
 		sp.check(now)
@@ -124,7 +124,7 @@ func (sp *stalePins) check(now int64) {
 // that would otherwise count as having lost their program.
 func (sp *stalePins) expectedIDs() (ids []uint32) {
 	for b := range sp.maps.withKernel() {
-		if option.HasInner(b.MapConfig) || sp.loss.hadProgram(b) {
+		if option.HasInner(b.MapConfig) || sp.maps.hadProgram(b) {
 			ids = append(ids, writtenID(b))
 		}
 	}

@@ -47,12 +47,14 @@ func (s Setup) unusedMaps(programs []mapwatch.Program, in reach, pins map[uint32
 			continue
 		}
 		// A daemon may pin a map with its own state next to the maps of its programs. The map is
-		// taken for such a map if no program uses a replacement of the same name, and it has no
-		// options for connections.
+		// taken for such a map if it never had a program, no program uses a replacement of the same
+		// name, and it has no options for connections.
 		//
-		// HAZARD: the map may instead belong to a program that is not loaded. A rehearsal then
+		// HAZARD: the map may instead belong to a program that was never loaded. A rehearsal then
 		// counts its entries as surviving.
-		if dirs[path.Dir(m.Target)] && !names[m.shape.Name] && !s.Configs.IsLinked(&m.Parsed) && !m.HasFields() && m.Deletes != option.DeletesNewest {
+		isForProgram := m.HadProgram || names[m.shape.Name]
+		isForConnections := s.Configs.IsLinked(&m.Parsed) || m.HasFields() || m.Deletes == option.DeletesNewest
+		if dirs[path.Dir(m.Target)] && !isForProgram && !isForConnections {
 			ofDaemons = append(ofDaemons, m.Name)
 			continue
 		}

@@ -278,7 +278,7 @@ func TestRehearseConnections(t *testing.T) {
 
 // TestRehearseDaemon checks that a rehearsal assumes a user-space daemon behind a map that no
 // program uses, if the map is pinned beside a used one. That does not hold if programs use another
-// map of the same name.
+// map of the same name, or if the map has lost a program.
 func TestRehearseDaemon(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		beside := path.Dir(nodetest.Pin) + "/connections"
@@ -287,16 +287,20 @@ func TestRehearseDaemon(t *testing.T) {
 			c, kernel, m := r.Prepare(i, mapwatch.Shape{})
 			kernel.AddMap(mapwatch.Shape{Target: beside, Name: "connections"})
 			c.Maps = append(c.Maps, node.MapConfig{Name: "connections", Target: beside})
+			if i == 1 {
+				kernel.Unload(nodetest.Pin)
+			}
 			return r.Start(c, kernel, m)
 		}
 		a, b := start(0), start(1)
 		nodetest.Pass(5 * time.Second)
 		a.Write(t, 1, 1)
 		nodetest.Pass(time.Second)
-		b.Kernel.Unload(nodetest.Pin)
 		nodetest.WantRehearsal(t, b.RehearseOne(t, "n0"), "1 of 1 entries")
 		b.Kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/newer/flows", Name: b.Map.Shape().Name})
 		nodetest.WantRehearsal(t, b.RehearseOne(t, "n0"), "0 of 1 entries; 1 program flows; ? unshared flows")
+		a.Kernel.Unload(nodetest.Pin)
+		nodetest.WantRehearsal(t, a.RehearseOne(t, "n1"), "0 of 0 entries; 0 program flows; ? member flows")
 	})
 }
 
