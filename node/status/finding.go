@@ -3,6 +3,7 @@ package status
 import (
 	"encoding/json"
 	"slices"
+	"strings"
 )
 
 // Finding is one fact about a host that an operator should know. The JSON names are a contract.
@@ -33,6 +34,27 @@ func (f Finding) String() string {
 	return f.Evidence + ": " + f.Remedy
 }
 
+// UnmarshalJSON reads a finding. An agent of release 0.8.0 does not say which verdicts its findings
+// fail. Each of its faults then counts against all verdicts, so that no verdict is a wrong yes.
+func (f *Finding) UnmarshalJSON(text []byte) error {
+	type fields Finding
+	var read struct {
+		fields
+		Fails *Severity `json:"fails"`
+	}
+	if err := json.Unmarshal(text, &read); err != nil {
+		return err
+	}
+	*f = Finding(read.fields)
+	switch {
+	case read.Fails != nil:
+		f.Severity = *read.Fails
+	case !f.Notice:
+		f.Severity = Unhealthy | NotReady | BlocksRollout | Unfit | OutOfSync
+	}
+	return nil
+}
+
 // Severity is the set of verdicts that a finding turns to no. It is a set and not a scale, because
 // the verdicts are independent: a host in its initial sync is healthy but not ready, and a host
 // with a wrong clock is the reverse. In JSON, it is a list of the verdicts' names.
@@ -49,16 +71,21 @@ const (
 // verdictNames returns the JSON name of each bit of a Severity, the lowest first.
 func verdictNames() []string { return []string{"healthy", "ready", "rollout", "fit", "in_sync"} }
 
-// MarshalJSON returns the names of the verdicts as a list.
-func (s Severity) MarshalJSON() ([]byte, error) {
+func (s Severity) names() []string {
 	names := []string{}
 	for bit, name := range verdictNames() {
 		if s&(1<<bit) != 0 {
 			names = append(names, name)
 		}
 	}
-	return json.Marshal(names)
+	return names
 }
+
+// String returns the JSON names of the verdicts, such as "ready,fit".
+func (s Severity) String() string { return strings.Join(s.names(), ",") }
+
+// MarshalJSON returns the names of the verdicts as a list.
+func (s Severity) MarshalJSON() ([]byte, error) { return json.Marshal(s.names()) }
 
 // UnmarshalJSON reads a list of names. It skips unknown ones, because a later release can add verdicts.
 func (s *Severity) UnmarshalJSON(text []byte) error {
