@@ -11,7 +11,6 @@ import (
 	"github.com/mapgossip/mapgossip/internal/advisor/audit"
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/loop"
-	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/node/status"
@@ -45,7 +44,7 @@ type auditor struct {
 func (au *auditor) Subscribe(on *feature.Hooks) {
 	on.Scanned.Add(func(b *feature.Map) func(context.Context) {
 		if !b.Scans.Early && au.settled(b) {
-			return au.auditPrograms
+			return au.auditUnshared
 		}
 		return nil
 	})
@@ -100,27 +99,8 @@ func (au *auditor) settled(b *feature.Map) bool {
 	return b.Scans.Count == advisor.SampledScans && !slices.ContainsFunc(au.maps.all, func(o *binding) bool { return o.Stage == feature.Live && o.Scans.Count < advisor.SampledScans })
 }
 
-// auditPrograms analyzes the code of the loaded programs for fields that the configuration omits.
-// The status can then name such fields even for an idle map, in which sampling the elements reveals
-// nothing. An agent that may not read programs relies on sampling alone.
-func (au *auditor) auditPrograms(ctx context.Context) {
-	missing := au.auditUnshared(ctx).OfCode(status.CodeMissingField).With(finding.Harmful)
-	_ = au.loop.Call(ctx, func() {
-		for b := range au.maps.withKernel() {
-			var fields []schema.Field
-			for _, f := range missing.OfMap(b.Name) {
-				line, _ := schema.ParseFields(f.Setting) // The setting of a missing field is a field.
-				fields = append(fields, line...)
-			}
-			if len(fields) > 0 {
-				au.sampling.decide(&b.Map, fields)
-			}
-		}
-	})
-}
-
 // auditUnshared runs an audit, and notes for the status what the configuration lacks.
-func (au *auditor) auditUnshared(ctx context.Context) status.Findings {
+func (au *auditor) auditUnshared(ctx context.Context) {
 	for {
 		var setup audit.Setup
 		var was *status.Findings
@@ -129,18 +109,13 @@ func (au *auditor) auditUnshared(ctx context.Context) status.Findings {
 			was = au.unshared.Load()
 		})
 		if err != nil {
-			return nil
+			return
 		}
 		r, _ := audit.Run(ctx, setup)
-		// Unreadable programs are not reported, because the agent drops the privilege to read them
-		// on purpose.
-		list := append(r.Findings, setup.ConfigFindings()...)
-		list = slices.DeleteFunc(list, func(f status.Finding) bool { return f.Code == finding.CodeUnreadable })
-		unshared := slices.DeleteFunc(slices.Clone(list), func(f status.Finding) bool {
-			return f.Code == status.CodeMissingField && f.Severity == finding.Harmful // The map's own status reports this finding.
-		})
+		// proofs reports unreadable programs.
+		unshared := append(r.Findings, setup.ConfigFindings()...).Where(func(f status.Finding) bool { return f.Code != finding.CodeUnreadable })
 		if au.unshared.CompareAndSwap(was, &unshared) { // If the swap fails, Reload may have changed the configuration.
-			return list
+			return
 		}
 	}
 }

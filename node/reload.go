@@ -25,7 +25,7 @@ var errRemoved = errors.New("the map was taken out of the configuration")
 // what was in force stays in force. An error that wraps ErrConfig names what is wrong, or
 // which settings cannot change without a restart.
 //
-// Reload returns once the configuration counts. In the next seconds, added maps are bound,
+// Reload returns once the configuration counts. Added maps are then bound
 // like those that come late. Removed maps are handed over to other members and released. A
 // kernel map that stays keeps what programs have changed, unless the old options kept that kind of change
 // from other members. If a target leads to another kernel map, the store wins where it has a key.
@@ -144,26 +144,14 @@ func (bd *binder) reload(ctx context.Context, c Config, maps option.Set) error {
 			bd.former.add(b) // The agent may be killed during the handover.
 		}
 	}
-	bd.noteUnloaded()
+	bd.proofs.forgetRemoved()
+	bd.openAbsent(ctx)
 	for _, f := range bd.on.Reloaded {
 		f(ctx)
 	}
+	bd.proofs.analyzeDue()
 	bd.importDue(ctx)
 	return nil
-}
-
-// noteUnloaded finds the added maps that no program has loaded. Until bindDue opens their targets, they would delay readiness.
-func (bd *binder) noteUnloaded() {
-	for i, a := range bd.maps.absent {
-		if !a.isUnopened() {
-			continue
-		}
-		if m, err := bd.opener.Open(a.Parsed); err == nil {
-			m.Close()
-		} else if mayCome(a.Parsed, err) {
-			bd.maps.absent[i].why = fmt.Errorf("%w; %w", err, errWaiting)
-		}
-	}
 }
 
 // isUnopened reports whether the binder has not tried to open the target yet. Each attempt wraps errWaiting with its cause.
@@ -241,6 +229,9 @@ func (bd *binder) setTargets(ctx context.Context, targets option.Set) {
 		why := errWaiting
 		if i := slices.IndexFunc(before, func(a absentMap) bool { return a.Name == c.Name && a.Target == c.Target }); i >= 0 {
 			why = before[i].why
+			if isHold(why) && !before[i].Equal(c) { // The new options may end the hold.
+				why = errWaiting
+			}
 		}
 		bd.maps.absent = append(bd.maps.absent, absentMap{c, why})
 	}
@@ -362,10 +353,34 @@ func (bd *binder) dropFromCluster(ctx context.Context, b *binding) error {
 // forget removes a map that was dropped. If the configuration still has the map, it is bound
 // anew: to b.next, or as a map that comes late.
 func (bd *binder) forget(ctx context.Context, b *binding) {
-	bd.maps.remove(b)
-	bd.scanner.Remove(b.scan)
 	c, wanted := bd.maps.target(b.Name)
 	bd.former.forgotten(b, wanted)
+	bd.removeBinding(b)
+	replaced := b.next != nil && b.next.Shape().ID != b.Shape.ID // If only the fields have changed, the kernel map keeps its elements.
+	if wanted && replaced && !option.Converts(c.MapOptions) {
+		reportDropped(bd.board, b.Name, "the map has another layout: it starts without its entries", layoutRemedy(b.Name), "why", b.gone)
+	}
+	switch {
+	case wanted && b.next != nil && b.SameMap(c):
+		next := bd.addLate(ctx, c, b.next)
+		next.since = bd.clock.time().UnixNano()
+	case wanted && isHold(b.gone) && b.Equal(c):
+		bd.maps.absent = append(bd.maps.absent, absentMap{c, b.gone})
+	case wanted:
+		bd.maps.absent = append(bd.maps.absent, absentMap{c, errWaiting})
+		fallthrough
+	default:
+		if b.next != nil {
+			b.next.Close()
+		}
+	}
+	bd.disk.writeMeta()
+}
+
+// removeBinding takes a map out of the table, and closes its kernel map.
+func (bd *binder) removeBinding(b *binding) {
+	bd.maps.remove(b)
+	bd.scanner.Remove(b.scan)
 	if b.Kernel != nil {
 		if err := b.Kernel.Close(); err != nil {
 			bd.log.Warn("cannot close a map that was dropped", "map", b.Name, "error", err)
@@ -379,23 +394,6 @@ func (bd *binder) forget(ctx context.Context, b *binding) {
 	for _, f := range bd.on.Removed {
 		f(&b.Map)
 	}
-	replaced := b.next != nil && b.next.Shape().ID != b.Shape.ID // If only the fields have changed, the kernel map keeps its elements.
-	if wanted && replaced && !option.Converts(c.MapOptions) {
-		reportDropped(bd.board, b.Name, "the map has another layout: it starts without its entries", layoutRemedy(b.Name), "why", b.gone)
-	}
-	switch {
-	case wanted && b.next != nil && b.SameMap(c):
-		next := bd.addLate(ctx, c, b.next)
-		next.since = bd.clock.time().UnixNano()
-	case wanted:
-		bd.maps.absent = append(bd.maps.absent, absentMap{c, errWaiting})
-		fallthrough
-	default:
-		if b.next != nil {
-			b.next.Close()
-		}
-	}
-	bd.disk.writeMeta()
 }
 
 // addLate adds a binding for a map that came while the Node runs.

@@ -10,21 +10,17 @@ import (
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
 	"github.com/mapgossip/mapgossip/internal/host"
 	"github.com/mapgossip/mapgossip/internal/scan"
-	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
-	"github.com/mapgossip/mapgossip/node/reconcile"
 	"github.com/mapgossip/mapgossip/node/status"
 )
 
-// sampling is the feature that notices what the configuration does not declare: host-specific
-// fields, such as uptimes, and the counters and rate limits that a map is for. It passes the first
-// chunk of each of a map's first scans, and this host's changes, to the map's advisor.Monitor. It
-// warns once of each result.
+// sampling is the feature that notices host-specific bytes which no program's code shows, such as the
+// uptimes that a daemon writes. It passes the first chunk of each of a map's first scans to the map's
+// advisor.Monitor, and warns once of the result. That result is a guess, so it holds no map back.
 type sampling struct {
 	kernel   mapwatch.Kernel
 	log      *slog.Logger
-	self     string
 	newView  func() *host.View
 	monitors map[*feature.Map]*monitor
 }
@@ -36,7 +32,7 @@ type monitor struct {
 }
 
 func newSampling(kernel mapwatch.Kernel, log *slog.Logger, config Config) *sampling {
-	return &sampling{kernel, log, config.Node, func() *host.View { return host.NewView(config.Host, config.Now) }, make(map[*feature.Map]*monitor)}
+	return &sampling{kernel, log, func() *host.View { return host.NewView(config.Host, config.Now) }, make(map[*feature.Map]*monitor)}
 }
 
 func (s *sampling) Subscribe(on *feature.Hooks) {
@@ -45,33 +41,12 @@ func (s *sampling) Subscribe(on *feature.Hooks) {
 	on.Removed.Add(func(b *feature.Map) { delete(s.monitors, b) })
 	on.NeedsFullScan.Add(s.needsFullScan)
 	on.Scanning.Add(s.scanning)
-	on.Rebound.Add(func(b *feature.Map) { s.monitor(b).ForgetPurpose() })
-	on.Executed.Add(s.follow)
-	on.Maintain.Add(s.judge)
 }
 
-// follow shows the advisor which entries have changed.
-func (s *sampling) follow(b *feature.Map, r reconcile.Ready) {
-	if len(r.Save) > 0 && !b.HasBuiltInProfile() && b.Shape.ValueBytes <= sample.MostJudged {
-		s.monitor(b).Follow(b.State.Store, r.Save, s.self)
-	}
-}
-
-// judge lets the advisor sample the changes of this tick, and warns of new advice.
-func (s *sampling) judge(_ context.Context, b *feature.Map, _ int64) {
-	if b.Kernel == nil {
-		return
-	}
-	advice, isNew := s.monitor(b).Tick(b.MapConfig, b.Shape, func() *advisor.Sampler { return s.newSampler(b) })
-	if isNew {
-		s.log.Warn(advice.String(), "map", b.Name, "code", string(advice.Code))
-	}
-}
-
-// revise returns the findings of an audit together with the advice for the purposes of the maps.
+// revise returns the findings of an audit as the status shows them beside the results of sampling.
 func (s *sampling) revise(list status.Findings, maps []*feature.Map) status.Findings {
 	for _, b := range maps {
-		list = s.monitor(b).Revise(list, b.MapConfig, b.Shape)
+		list = s.monitor(b).Revise(list, b.MapConfig)
 	}
 	return list
 }
@@ -126,10 +101,10 @@ func (s *sampling) scanning(b *feature.Map) feature.ScanHooks {
 		sampler = s.newSampler(b)
 	}
 	return feature.ScanHooks{
-		Read: func(ctx context.Context, c scan.Chunk) {
+		Read: func(_ context.Context, c scan.Chunk) {
 			if first {
 				first = false
-				sampler.AddScan(ctx, s.kernel, c, time.Duration(s.kernel.Now()-c.ReadAt))
+				sampler.AddScan(c, time.Duration(s.kernel.Now()-c.ReadAt))
 			}
 		},
 		Done: func() {
@@ -137,14 +112,6 @@ func (s *sampling) scanning(b *feature.Map) feature.ScanHooks {
 				s.warn(b)
 			}
 		},
-	}
-}
-
-// decide records the undeclared fields that an analysis of the programs has found, and warns of
-// them. It does nothing if sampling the elements has already given a result.
-func (s *sampling) decide(b *feature.Map, missing []schema.Field) {
-	if s.pending(b) && s.monitor(b).Decide(missing) {
-		s.warn(b)
 	}
 }
 

@@ -21,7 +21,7 @@ const (
 )
 
 // stalePins is the feature that lists the programs. It notices when a program was reloaded with a
-// new map, while the pin keeps the old one, and passes each listing to programLoss. The check runs
+// new map, while the pin keeps the old one, and passes each listing to programLoss and to proofs. The check runs
 // in the background, so a health check waits for nothing and needs no privilege.
 type stalePins struct {
 	loop   *loop.Loop
@@ -30,6 +30,7 @@ type stalePins struct {
 	maps   *table
 	kernel mapwatch.Kernel
 	loss   *programLoss
+	proofs *proofs
 	report func() // report passes the stale maps to the cluster, from which the status reads them.
 
 	due     int64 // The next check for stale maps is due at this boot time.
@@ -46,6 +47,14 @@ func (sp *stalePins) Subscribe(on *feature.Hooks) {
 		sp.loss.save()
 	})
 	on.Maintain.Add(sp.maintain)
+	on.Tick.Add(sp.watchForPrograms)
+}
+
+// watchForPrograms starts a listing in each tick while a new program could hold a map back.
+func (sp *stalePins) watchForPrograms(now int64) {
+	if !sp.running && sp.loss.hasListing() && len(sp.proofs.watched()) > 0 {
+		sp.check(now)
+	}
 }
 
 // listFirst lists the programs before the Node answers anything, so that a host whose program has
@@ -114,6 +123,7 @@ func (sp *stalePins) check(now int64) {
 			if findsStale {
 				sp.mark(replaced)
 			}
+			sp.proofs.noticePrograms(programs)
 			sp.loss.take(inUse)
 			sp.loss.save()
 		})

@@ -29,6 +29,7 @@ type table struct {
 	absent     []absentMap              // absent has the configured maps whose type and sizes are unknown.
 	roles      roles
 	used       usedMaps // See programLoss.
+	verdicts   verdicts // See proofs.
 	// namesAt is the wall time at which the known interface indexes and table rows were last
 	// confirmed, or 0 if unknown.
 	namesAt  int64

@@ -54,7 +54,8 @@ runs_encrypted() {
 }
 
 if ! check; then
-	echo "mapgossip: the running agent was NOT restarted, because the new release would not start:"
+	echo "mapgossip: the running agent was NOT restarted, because the new release would not start,"
+	echo "or would hold a map back:"
 	if [ -s "$output/errors" ]; then cat "$output/errors"; else cat "$output/systemctl"; fi
 	echo "Correct that before the next reboot, and run 'systemctl restart mapgossip'."
 	echo "If the cluster has no key yet, first put MAPGOSSIP_INSECURE=true into /etc/mapgossip/mapgossip.env:"

@@ -1,13 +1,11 @@
 package advisor
 
 import (
-	"context"
 	"maps"
 	"slices"
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
-	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/host"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/scan"
@@ -94,10 +92,8 @@ const (
 	SampledScans = 5
 )
 
-// AddScan samples the first chunk of a scan. ago is the time since the read began. If SampledScans
-// scans have shown no missing field, AddScan analyzes the programs, which blocks for up to half a
-// second.
-func (s *Sampler) AddScan(ctx context.Context, kernel mapwatch.Kernel, c scan.Chunk, ago time.Duration) {
+// AddScan samples the first chunk of a scan. ago is the time since the read began.
+func (s *Sampler) AddScan(c scan.Chunk, ago time.Duration) {
 	if c.Len < sample.FewElements || s.add(c.Keys, c.Values, min(c.Len, sampledElements), ago) != nil {
 		return
 	}
@@ -110,11 +106,7 @@ func (s *Sampler) AddScan(ctx context.Context, kernel mapwatch.Kernel, c scan.Ch
 		missing = sample.AdviseReplicated(s.samples)
 	}
 	if s.scans == SampledScans && len(missing) == 0 {
-		uses, err := kernel.Uses(ctx, []uint32{s.ID})
-		if err != nil { // Reading programs needs privileges that most agents lack.
-			uses = nil
-		}
-		missing, _ = s.Compare(uses)
+		missing, _ = s.Compare(nil)
 		missing = slices.DeleteFunc(missing, func(f sample.Advised) bool { return !f.Sure })
 	}
 	s.missing = nil
@@ -123,18 +115,12 @@ func (s *Sampler) AddScan(ctx context.Context, kernel mapwatch.Kernel, c scan.Ch
 	}
 }
 
-// Monitor holds what a running agent has concluded about one map. It decides once whether the map
-// needs more fields, from its first scans or from its programs, and it judges the map's purpose from
-// this host's changes (changes.go). The zero Monitor is pending. It belongs to the event loop, and
-// lends its Sampler to one scan at a time.
+// Monitor decides once, from a map's first scans, whether the map seems to need more fields. The zero
+// Monitor is pending. It belongs to the event loop, and lends its Sampler to one scan at a time.
 type Monitor struct {
 	idle    *Sampler // idle is nil before the first scan, during a scan, and after the decision.
 	decided bool
 	missing []schema.Field
-
-	changes   changes
-	judgement sample.Judgement // judgement is the zero value until it has advice.
-	types     *sample.Watched  // types locates the names in the judgement. It has no samples.
 }
 
 // Pending reports whether the decision is still open.
@@ -144,10 +130,10 @@ func (m *Monitor) Pending() bool { return !m.decided }
 // "value.last_seen: time, key.ifindex: interface".
 func (m *Monitor) Missing() string { return fieldsLine(m.missing) }
 
-// MissingBeside is Missing for the status. It leaves out the fields for which Revise gives other
-// advice, and the values in conditions, because these are samples of the map.
-func (m *Monitor) MissingBeside() string {
-	fields := slices.DeleteFunc(slices.Clone(m.missing), m.overrules)
+// MissingInPublic is Missing for the status. It leaves out the values in conditions, because these
+// are samples of the map.
+func (m *Monitor) MissingInPublic() string {
+	fields := slices.Clone(m.missing)
 	for i, f := range fields {
 		fields[i] = withPlaceholders(f)
 	}
@@ -178,52 +164,15 @@ func quotesSample(f status.Finding) bool {
 	return slices.ContainsFunc(fields, func(field schema.Field) bool { return len(field.When) > 0 })
 }
 
-// overrules reports whether the judgement has its own advice for the bytes of a field.
-func (m *Monitor) overrules(f schema.Field) bool {
-	j := m.judgement
-	names := slices.Concat(j.Counters, j.Limit.Numbers)
-	if j.Limit.Sure {
-		names = append(names, j.Limit.Times...)
-	}
-	overlaps := func(name string) bool { return sample.Overlap(m.types, schema.Field{Name: name, Kind: schema.Same}, f) }
-	return m.mayStartWindow(f) || slices.ContainsFunc(names, overlaps)
-}
-
-// mayStartWindow reports whether f is a Time field for what may be the start of a window. A map
-// cannot have it together with "count since", so one question must offer both as alternatives.
-func (m *Monitor) mayStartWindow(f schema.Field) bool {
-	j := m.judgement
-	asksWindow := j.OfClients && j.Start != "" && j.Limit.Purpose == sample.Connections
-	return asksWindow && f.Kind == schema.Time && sample.Overlap(m.types, schema.Field{Name: j.Start, Kind: schema.Same}, f)
-}
-
-// otherwiseTime returns the sentence that replaces the advice for a possible start of a window, or
-// "" if neither the scans nor the findings have such advice.
-func (m *Monitor) otherwiseTime(list status.Findings) string {
-	fields := slices.Clone(m.missing)
-	for _, f := range list.OfCode(status.CodeMissingField) {
-		advised, _ := schema.ParseFields(f.Setting) // Other settings are no fields.
-		if f.Severity != finding.Harmful {
-			fields = append(fields, advised...)
-		}
-	}
-	at := slices.IndexFunc(fields, m.mayStartWindow)
-	if at < 0 {
-		return ""
-	}
-	return ". Only if " + m.judgement.Start + " is a timestamp that starts no window, add " + sample.Quote(withPlaceholders(fields[at]))
-}
-
-// proposes reports whether MissingBeside has a field for the bytes of a configuration line.
+// proposes reports whether Missing has a field for the bytes of a configuration line.
 func (m *Monitor) proposes(line string) bool {
 	fields, _ := schema.ParseFields(line) // Other lines are no fields.
-	return len(fields) == 1 && slices.ContainsFunc(m.missing, func(f schema.Field) bool { return f.Name == fields[0].Name && !m.overrules(f) })
+	return len(fields) == 1 && slices.ContainsFunc(m.missing, func(f schema.Field) bool { return f.Name == fields[0].Name })
 }
 
-// Revise returns the findings of an audit with the advice that follows from the map's purpose. It
-// drops the findings about this map that the advice overrules, or that MissingBeside already names. An
-// audit that has read the programs knows more than the changes show, so its question stands.
-func (m *Monitor) Revise(list status.Findings, c option.MapConfig, shape mapwatch.Shape) status.Findings {
+// Revise returns the findings of an audit for the status. It drops those about this map that Missing
+// already names, and the samples in the others.
+func (m *Monitor) Revise(list status.Findings, c option.MapConfig) status.Findings {
 	list = slices.DeleteFunc(list, func(f status.Finding) bool {
 		return f.Map == c.Name && f.Code == status.CodeMissingField && m.proposes(f.Setting)
 	})
@@ -232,24 +181,6 @@ func (m *Monitor) Revise(list status.Findings, c option.MapConfig, shape mapwatc
 			list[i].Remedy = "'mapgossip suggest " + c.Target + "' says what to configure"
 		}
 	}
-	advice, has := PurposeFinding(m.judgement, c, shape)
-	if !has {
-		return list
-	}
-	otherwise := m.otherwiseTime(list.OfMap(c.Name))
-	list = slices.DeleteFunc(list, func(f status.Finding) bool {
-		fields, _ := schema.ParseFields(f.Setting) // Other settings are no fields.
-		// An audit is not sure of a time if the code shows that it may start a window.
-		isSureTime := f.Severity == finding.Harmful && slices.ContainsFunc(fields, m.mayStartWindow)
-		isOverruled := f.Code == status.CodeMissingField && !isSureTime && slices.ContainsFunc(fields, m.overrules)
-		return f.Map == c.Name && (isOverruled || (f.Code == status.CodeQuestion && m.judgement.Limit.Sure))
-	})
-	at := slices.IndexFunc(list, func(f status.Finding) bool { return f.Map == c.Name && f.Code == status.CodeQuestion })
-	if at < 0 {
-		at = len(list)
-		list = append(list, advice)
-	}
-	list[at].Remedy += otherwise
 	return list
 }
 
@@ -263,23 +194,11 @@ func (m *Monitor) Lend() *Sampler {
 // Return takes the Sampler back after a complete scan. It reports whether this call has found that
 // fields are missing.
 func (m *Monitor) Return(s *Sampler) (found bool) {
-	if len(s.missing) > 0 || s.scans == SampledScans {
-		return m.Decide(s.missing)
-	}
-	if !m.decided {
+	if len(s.missing) == 0 && s.scans < SampledScans {
 		m.idle = s
-	}
-	return false
-}
-
-// Decide ends the sampling of scans with the given result, and reports whether fields are missing.
-// After the first decision it does nothing and returns false.
-func (m *Monitor) Decide(missing []schema.Field) (found bool) {
-	if m.decided {
 		return false
 	}
-	m.idle = nil
 	m.decided = true
-	m.missing = missing
-	return len(missing) > 0
+	m.missing = s.missing
+	return len(s.missing) > 0
 }

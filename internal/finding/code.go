@@ -78,6 +78,7 @@ var codeTraits = map[status.Code]trait{
 	status.CodeServiceManager:         minor,
 	status.CodeTimerIgnored:           harmless | minor,
 	status.CodeTombstonesDropped:      minor,
+	status.CodeUnchecked:              harmless | minor,
 	status.CodeUnknownOperator:        minor,
 	status.CodeWatchdog:               minor,
 

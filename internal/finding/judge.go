@@ -49,7 +49,7 @@ func advice(s status.Status) []string {
 	for _, f := range s.Findings {
 		isEmptyPattern := f.Code == status.CodeEmptyPattern
 		// A status prints the evidence of these findings under its verdicts.
-		isReason := f.Severity&^status.BlocksRollout != 0
+		isReason := f.Severity&^status.BlocksRollout != 0 && f.Code != status.CodeHeldBack
 		switch {
 		case has(f, waiting):
 		case has(f, minor), isEmptyPattern && f.Notice:

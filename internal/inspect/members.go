@@ -23,7 +23,7 @@ func Members(known []gossip.Member, census gossip.Census) []status.Member {
 			ClockOffsetMS: phrase.Milliseconds(m.ClockOffset), RTTMS: phrase.Milliseconds(m.RTT),
 			WhyNot: whyNot(m, census), Differ: append([]string{}, m.Differ...), Lacks: append([]string{}, m.Lacks...),
 			Alone: append([]string{}, m.Alone...), Missing: missing(m.Missing), Room: rooms(m.Room),
-			Without: append([]string{}, m.Without...), Unbacked: unbacked(m.Unbacked), Absent: m.Absent,
+			Without: append([]string{}, m.Without...), Unbacked: unbacked(m.Unbacked), Absent: m.Absent, HeldBack: m.HeldBack,
 		})
 	}
 	slices.SortFunc(members, func(a, b status.Member) int {
@@ -151,8 +151,12 @@ func whyNot(m gossip.Member, census gossip.Census) []string {
 			add("is alone with map %s", name)
 		}
 	}
-	if len(m.Lacks) > 0 {
-		add("lacks %s", strings.Join(m.Lacks, ", "))
+	if len(m.HeldBack) > 0 {
+		add("holds back %s", strings.Join(m.HeldBack, ", "))
+	}
+	lacks := slices.DeleteFunc(slices.Clone(m.Lacks), func(name string) bool { return slices.Contains(m.HeldBack, name) })
+	if len(lacks) > 0 {
+		add("lacks %s", strings.Join(lacks, ", "))
 	}
 	for _, name := range m.Without {
 		var own []string // own lists the maps that m has and some other member lacks.

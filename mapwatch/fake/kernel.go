@@ -37,6 +37,7 @@ type Kernel struct {
 	silent   string           // why no hooks are called; empty: they are
 	limits   map[string]limit // by map type
 	unloaded map[string]bool  // paths of maps that no program uses
+	reloads  uint32           // reloads counts the calls of SetUses, because other code is a program with another ID.
 	uses     []code.Use       // what programs do
 	isClosed bool
 }

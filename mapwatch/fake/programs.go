@@ -11,7 +11,7 @@ import (
 func (k *Kernel) Programs() ([]mapwatch.Program, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	p := mapwatch.Program{ID: 1, Name: "balancer"}
+	p := mapwatch.Program{ID: 1 + k.reloads, Name: "balancer"}
 	for _, m := range k.maps {
 		if !k.unloaded[m.shape.Target] {
 			p.Maps = append(p.Maps, mapwatch.ProgramMap{ID: m.shape.ID, Type: m.shape.Type, Name: m.shape.Name, KeyBytes: m.shape.KeyBytes, ValueBytes: m.shape.ValueBytes})

@@ -11,6 +11,7 @@ import (
 func (m *Map) SetUses(uses ...code.Use) {
 	m.k.mu.Lock()
 	defer m.k.mu.Unlock()
+	m.k.reloads++
 	m.k.uses = slices.DeleteFunc(m.k.uses, func(u code.Use) bool { return u.Map == m.shape.ID })
 	for _, u := range uses {
 		u.Map = m.shape.ID

@@ -36,6 +36,7 @@ const (
 	CodeServiceManager         Code = "service-manager"
 	CodeTimerIgnored           Code = "timer-ignored"
 	CodeTombstonesDropped      Code = "tombstones-dropped"
+	CodeUnchecked              Code = "unchecked"
 	CodeUnknownOperator        Code = "unknown-operator"
 	CodeWatchdog               Code = "watchdog"
 )

@@ -1,34 +1,13 @@
 package sample
 
 import (
-	"bytes"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
-
-// AddChange records that this host's programs have lately changed an element from before to after.
-// Unlike the difference between two reads, such a change is never the write of another host.
-// AddChange retains none of the slices, and w must not be of a per-CPU map.
-func AddChange(w *Watched, key, before, after []byte, now time.Duration, h *schema.Host) {
-	w.Add(key, after, 1, now, now, h)
-	if e := w.elements[string(key)]; e != nil {
-		e.values[len(e.values)-1].replaced = bytes.Clone(before)
-	}
-}
-
-// AddShared records the value that an element has after the changes of all hosts. These values only
-// confirm what AddChange has recorded, because another host's timestamps look like a counter.
-func AddShared(w *Watched, key, value []byte, now time.Duration, h *schema.Host) {
-	if w.shared == nil {
-		w.shared = &Watched{Key: w.Key, Value: w.Value}
-	}
-	w.shared.Add(key, value, 1, now, now, h)
-}
 
 // Counters returns the names of the numbers in the value that programs seem only to raise, such as
 // counters of packets, and that none of the fields covers. The samples of one element suffice,
@@ -83,27 +62,6 @@ func (w *Watched) declared(fields []schema.Field) []bool {
 	return declared
 }
 
-// hasOnlyChanges reports whether the samples come from AddChange and AddShared. Such samples do not
-// say when a value was written, which Advise needs to know.
-func (w *Watched) hasOnlyChanges() bool { return w.shared != nil }
-
-// clockWords returns the numbers in the value that are timestamps by their field, their name or
-// their latest values.
-func (w *Watched) clockWords(fields []schema.Field) (times []word) {
-	taken := w.declared(fields)
-	for _, of := range words("value", w.Value) {
-		isDeclared := slices.ContainsFunc(fields, func(f schema.Field) bool {
-			return f.Kind == schema.Time && w.locate(f) == code.Member{At: of.at, Bytes: of.bytes}
-		})
-		isFree := of.number.Kind == layout.Int && of.bytes >= 4 && !slices.Contains(taken[of.at:][:of.bytes], true)
-		if isDeclared || isFree && (namesTime(of.name) || (column{w, of}).asTime("").Support == Agreed) {
-			mark(taken, of.at, of.bytes)
-			times = append(times, of)
-		}
-	}
-	return times
-}
-
 // refutesCounter reports whether the name of a number or the programs' code shows another purpose: a
 // time, a reference count, a sequence number, a port counter, or the window of a rate limit.
 func (w *Watched) refutesCounter(of word, t evidence) bool {
@@ -140,8 +98,7 @@ func (w *Watched) isRaised(of word) bool {
 	if most < 2 || falls*manyRises > rises {
 		return false
 	}
-	// If several hosts count, most changes of one host can be overwritten before its agent sees them.
-	return most >= manyRises || w.inferCounter(of, w.series(of, nil)) != nil || w.shared != nil && w.shared.isRaised(of)
+	return most >= manyRises || w.inferCounter(of, w.series(of, nil)) != nil
 }
 
 // isAnyClock reports whether a number may be a time of the monotonic clock or of the wall clock.

@@ -55,35 +55,6 @@ func TestCountersBySamples(t *testing.T) {
 	}
 }
 
-// TestCountersAmongHosts covers a counter that other hosts keep overwriting with smaller numbers.
-func TestCountersAmongHosts(t *testing.T) {
-	w := &Watched{Key: schema.Type{Bytes: 4}, Value: schema.Type{Bytes: 8}}
-	for step := range uint64(manyRises) {
-		before := binary.NativeEndian.AppendUint64(nil, step)
-		AddChange(w, make([]byte, 4), before, binary.NativeEndian.AppendUint64(nil, 5000-100*step), time.Hour+time.Duration(step)*time.Second, busyHost())
-	}
-	if got := Counters(w, nil); len(got) != 1 {
-		t.Errorf("counters %q", got)
-	}
-}
-
-// TestCountersOfOtherHosts checks that the changes of other hosts complete those of this host, and
-// prove nothing alone.
-func TestCountersOfOtherHosts(t *testing.T) {
-	for own, want := range []int{0, 0, 1} {
-		w := &Watched{Key: schema.Type{Bytes: 4}, Value: schema.Type{Bytes: 8}, host: busyHost()}
-		for step := range 2 * manyRises {
-			now, value := time.Hour+time.Duration(step)*time.Second, binary.NativeEndian.AppendUint64(nil, uint64(10*step+10))
-			if AddShared(w, make([]byte, 4), value, now, w.host); step < own {
-				AddChange(w, make([]byte, 4), make([]byte, 8), value, now, w.host)
-			}
-		}
-		if got := Counters(w, nil); len(got) != want {
-			t.Errorf("with %d own changes: counters %q", own, got)
-		}
-	}
-}
-
 // TestCountersByCode checks that the code shows a counter in an empty map, and overrules samples
 // that look like a counter.
 func TestCountersByCode(t *testing.T) {

@@ -59,13 +59,8 @@ func Judge(w *Watched, s Subject) (j Judgement) {
 	if w.host == nil {
 		return j
 	}
-	var times []word
-	if w.hasOnlyChanges() {
-		times = w.clockWords(s.Fields)
-	} else {
-		j.Advice = w.adviseNumbers()
-		times = w.timesOf(j.Advice)
-	}
+	j.Advice = w.adviseNumbers()
+	times := w.timesOf(j.Advice)
 	starts := slices.DeleteFunc(slices.Clone(times), w.isBanEnd)
 	ofClients := w.isOfClients(s)
 	j.OfClients = ofClients

@@ -22,7 +22,6 @@ type Watched struct {
 	changes           int
 	inserted, deleted int // inserted and deleted count the elements that appeared or vanished between two reads.
 	host              *schema.Host
-	shared            *Watched // shared has the samples of AddShared, or is nil.
 
 	// Times are nanoseconds of the monotonic clock.
 	until int64 // until is when the read of the latest Add ended.
@@ -54,19 +53,13 @@ type element struct {
 // last returns the latest value.
 func (e *element) last() []byte { return e.values[len(e.values)-1].value }
 
-// before returns the value that the i-th reading has replaced, or that reading if none is known.
-func (e *element) before(i int) []byte {
-	if replaced := e.values[i].replaced; replaced != nil {
-		return replaced
-	}
-	return e.values[max(i-1, 0)].value
-}
+// before returns the value that the i-th reading has replaced, or that reading for the first.
+func (e *element) before(i int) []byte { return e.values[max(i-1, 0)].value }
 
 // reading is a value that was written between two moments of the monotonic clock.
 type reading struct {
 	value    []byte
-	replaced []byte // replaced is the value that the write replaced, if it is known; see AddChange.
-	from, to int64  // from is 0 if unknown, because the value may be older than the sampling.
+	from, to int64 // from is 0 if unknown, because the value may be older than the sampling.
 }
 
 // MostWatched is the number of elements that a Watched remembers. It ignores further elements.
