@@ -17,14 +17,13 @@ import (
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
-// newRelease prepares a host whose program has outgrown the configuration. The program has an
-// undeclared time field, a duration that the fields declare as a time, and a map with state that is
-// not replicated.
+// newRelease prepares a host whose program has outgrown the configuration. The program has a
+// duration that the fields declare as a time, and a map with state that is not replicated.
 func newRelease(t *testing.T) (r *nodetest.Rig, h *nodetest.FieldHost, config node.Config, kernel *fake.Kernel, m *fake.Map) {
 	r = nodetest.New(t, 1, simnet.Link{})
 	config, kernel, m = r.Prepare(0, mapwatch.Shape{ValueBytes: 24})
 	h = nodetest.NewFieldHost(&config, 100*time.Hour, nil)
-	config.Maps[0].Fields = "value[0:8]: time\nvalue[16:24]: time"
+	config.Maps[0].Fields = "value[0:8]: time\nvalue[8:16]: time\nvalue[16:24]: time"
 	m.SetUses(nodetest.UseOf(0, code.StoresClock), nodetest.UseOf(0, code.ComparesClock), nodetest.UseOf(8, code.StoresClock), nodetest.UseOf(8, code.ComparesClock), nodetest.UseOf(16, code.IsDuration))
 	inserts, ofFlows := code.Use{Member: code.Member{Key: true, Bytes: 8}, Does: code.Inserts}, code.Use{Member: code.Member{Key: true, Bytes: 4}, Does: code.Copies, From: code.Member{Map: m.Shape().ID, Bytes: 4}}
 	kernel.AddMap(mapwatch.Shape{Target: "id:2", Name: "reverse"}).SetUses(inserts, ofFlows, nodetest.UseOf(0, code.Reads))
@@ -44,7 +43,7 @@ func TestUnsaid(t *testing.T) {
 		}
 		defer n.Close()
 		got, err := n.Unsaid(t.Context())
-		want := []string{"add value[8:16]: time", "value[16:24] time ns as a duration", "map reverse (name:reverse) has state"}
+		want := []string{"value[16:24] time ns as a duration", "map reverse (name:reverse) has state"}
 		if err != nil || len(got) != len(want) {
 			t.Fatalf("%q, %v", got, err)
 		}
@@ -94,8 +93,8 @@ func (k byNumber) Open(target string) (mapwatch.Map, error) {
 	return k.Kernel.Open(target)
 }
 
-// TestUnsaidInto checks that Unsaid also covers a map whose entries are written to a fallback map
-// (the option into), and counts the fallback map as configured.
+// TestUnsaidInto checks that a map whose entries are written to a fallback map (the option into) is
+// held back like any other, and that Unsaid counts the fallback map as configured.
 func TestUnsaidInto(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{})
@@ -113,15 +112,18 @@ func TestUnsaidInto(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer n.Close()
-		if got, err := n.Unsaid(t.Context()); err != nil || len(got) != 1 || !strings.Contains(got[0], "add value[8:12]: interface") {
+		if got := n.HeldBack(); len(got) != 1 || !strings.Contains(got[0].Remedy, "value[8:12]: interface") {
+			t.Errorf("the holds are %q", got.Lines())
+		}
+		if got, err := n.Unsaid(t.Context()); err != nil || len(got) != 0 {
 			t.Errorf("%q, %v", got, err)
 		}
 	})
 }
 
-// TestNeedsMoreFields checks that the status of a running agent names the undeclared time field and
+// TestStatusHasTheAudit checks that the status of a running agent names the wrong time field and
 // the unreplicated map.
-func TestNeedsMoreFields(t *testing.T) {
+func TestStatusHasTheAudit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, h, config, kernel, m := newRelease(t)
 		h.Member = r.Start(config, kernel, m)
@@ -132,9 +134,6 @@ func TestNeedsMoreFields(t *testing.T) {
 				}
 			}
 			nodetest.Pass(node.DefaultScanInterval)
-		}
-		if s := h.MapStatus(t); s.NeedsFields != "value[8:16]: time" {
-			t.Errorf("it seems to need %q", s.NeedsFields)
 		}
 		if s, err := h.Status(t.Context()); err != nil || len(s.Unshared) != 2 || !strings.Contains(s.Unshared[0], "as a duration") || !strings.Contains(s.Unshared[1], "map reverse ") {
 			t.Errorf("the status says %q, %v", s.Unshared, err)
@@ -154,11 +153,10 @@ func TestQuietHost(t *testing.T) {
 	for name, test := range map[string]struct {
 		elements int
 		profile  string
-		needs    string
 	}{
-		"empty":    {0, "", "value[8:16]: time"},
-		"constant": {5, "", "value[8:16]: time"},
-		"profile":  {0, "eupf", ""},
+		"empty":    {0, ""},
+		"constant": {5, ""},
+		"profile":  {0, "eupf"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -176,7 +174,7 @@ func TestQuietHost(t *testing.T) {
 				check := func(when string, unshared int) {
 					t.Helper()
 					s, err := h.Status(t.Context())
-					if err != nil || unsharedMaps(s) != unshared || s.Maps[0].NeedsFields != test.needs {
+					if err != nil || unsharedMaps(s) != unshared || s.Maps[0].NeedsFields != "" {
 						t.Errorf("%s, the status says %q and that the map needs %q, %v", when, s.Unshared, s.Maps[0].NeedsFields, err)
 					}
 				}

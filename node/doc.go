@@ -31,6 +31,7 @@
 //
 //   - replicator is what the event loop (package loop) runs: it merges, and writes to kernel maps.
 //   - binder opens kernel maps and follows their targets. matcher expands patterns for it.
+//   - proofs analyzes the programs of each map, and tells the binder which maps to hold back (hold.go).
 //   - capturer receives the records of what programs change.
 //   - detect.Scanner reads whole kernel maps, for the store and for features.
 //   - progress tracks what all members have, and collects tombstones.

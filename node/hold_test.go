@@ -169,9 +169,9 @@ func (k *slowReader) Uses(ctx context.Context, ids []uint32) ([]code.Use, error)
 
 func TestReloadEndsHoldAndLosesNothing(t *testing.T) {
 	for fields, want := range map[string]map[int]int{
-		"value: same":          {1: 500, 2: 20, 3: 30},
-		"value[0:8]: same":     {1: 500, 2: 20, 3: 30},
-		"value[0:8]: count up": {1: 1000, 2: 20, 3: 30},
+		"value: same":          {1: 50, 2: 20, 3: 30},
+		"value[0:8]: same":     {1: 50, 2: 20, 3: 30},
+		"value[0:8]: count up": {1: 100, 2: 20, 3: 30},
 	} {
 		for _, programs := range []string{"first", "later"} {
 			t.Run(fields+", programs "+programs, func(t *testing.T) {
@@ -186,8 +186,8 @@ func TestReloadEndsHoldAndLosesNothing(t *testing.T) {
 						upAndSettle(a, b)
 					}
 					nodetest.Pass(time.Minute)
-					a.Write(t, 1, 500)
-					b.Write(t, 1, 500)
+					a.Write(t, 1, 50)
+					b.Write(t, 1, 50)
 					a.Write(t, 2, 20)
 					b.Write(t, 3, 30)
 					declare(t, fields, a, b)

@@ -79,6 +79,8 @@ tests:
       - {series: 'mapgossip_cluster_info{job="mapgossip",instance="lb-2",cluster_id="a"}', values: "1x120"}
       - {series: 'mapgossip_map_layouts_differ{job="mapgossip",instance="lb-1",map="flows"}', values: "0x120"}
       - {series: 'mapgossip_map_layouts_differ{job="mapgossip",instance="lb-2",map="peers"}', values: "1x120"}
+      - {series: 'mapgossip_map_bound{job="mapgossip",instance="lb-2",map="bans"}', values: "0x120"}
+      - {series: 'mapgossip_map_held_back{job="mapgossip",instance="lb-2",map="bans"}', values: "1x120"}
       - {series: 'mapgossip_map_bound{job="mapgossip",instance="lb-2",map="peers"}', values: "1x120"}
       - {series: 'mapgossip_map_error{job="mapgossip",instance="lb-2",map="peers"}', values: "1x120"}
       - {series: 'mapgossip_map_pending_apply{job="mapgossip",instance="lb-2",map="peers"}', values: "0x120"}
@@ -113,6 +115,7 @@ tests:
           - {labels: '{alertname="MapgossipFutureTimes",instance="lb-2",map="flows"}', value: 1}
           - {labels: '{alertname="MapgossipNotEncrypted",instance="lb-1"}', value: 1}
           - {labels: '{alertname="MapgossipMapUnbound",instance="lb-2",map="acl"}', value: 1}
+          - {labels: '{alertname="MapgossipMapHeldBack",instance="lb-2",map="bans"}', value: 1}
           - {labels: '{alertname="MapgossipProgramGone",instance="lb-2",map="flows"}', value: 1}
           - {labels: '{alertname="MapgossipLayoutsDiffer",instance="lb-2",map="peers"}', value: 1}
           - {labels: '{alertname="MapgossipMapAlone",instance="lb-2",map="acl"}', value: 1}

@@ -72,16 +72,16 @@ func TestStudyClosedPins(t *testing.T) {
 	}
 }
 
-// TestMonitorDecidesOnce checks that only the first decision counts and is reported, and that scans
-// share one Sampler until then.
+// TestMonitorDecidesOnce checks that scans share one Sampler until it has found a field, or has seen
+// the last scan.
 func TestMonitorDecidesOnce(t *testing.T) {
 	var m Monitor
 	s := &Sampler{scans: SampledScans - 1}
 	if m.Return(s) || !m.Pending() || m.Lend() != s || m.Lend() != nil {
 		t.Fatalf("before the last scan: %+v", m)
 	}
-	missing := []schema.Field{{Name: "value[0:8]", Kind: schema.Time}}
-	if !m.Decide(missing) || m.Decide([]schema.Field{{Name: "key", Kind: schema.Interface}}) || m.Return(s) || m.Pending() || m.Lend() != nil || m.Missing() != "value[0:8]: time" {
+	found := &Sampler{missing: []schema.Field{{Name: "value[0:8]", Kind: schema.Time}}}
+	if !m.Return(found) || m.Pending() || m.Lend() != nil || m.Missing() != "value[0:8]: time" {
 		t.Errorf("after the decision: %+v", m)
 	}
 	m = Monitor{}

@@ -328,6 +328,7 @@ The program has the agent's user, privileges and sandbox.
 			enabled: &o.Check,
 			help: `open the maps, attach capture, bind and release the ports, resolve the seeds, print the
 result, and exit. Nothing is sent. A seed that does not resolve is reported, not an error.
+A map that the agent would hold back, because its programs need more fields, is an error.
 Where the systemd unit is installed, this happens with the capabilities that it gives.
 Resources that a running agent holds, such as the port, are no error.
 Without --config and --map, it checks ` + standardFile + `.`,

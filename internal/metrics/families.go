@@ -111,6 +111,8 @@ func mapFamilies() []family {
 			func(m status.MapStatus) float64 { return truth(m.Error != "") }),
 		ofMap("map_layouts_differ", "1 if living members have maps of this name with different types, sizes or offsets of struct members (mapgossip maps lists them).",
 			func(m status.MapStatus) float64 { return truth(m.Layouts != "") }),
+		ofMap("map_held_back", "1 if the agent neither sends nor writes the map, because its programs keep a time, an interface or a counter in bytes without a field.",
+			func(m status.MapStatus) float64 { return truth(m.Hold != nil) }),
 		ofMap("map_program_gone", "1 if a program has used the kernel map and none uses it now, so that this host is not fit (/fitz).",
 			func(m status.MapStatus) float64 { return truth(m.ProgramGone) }),
 		ofMap("map_entries", "Entries that this member knows, without tombstones.",

@@ -123,13 +123,22 @@ groups:
       # Maps
 
       - alert: MapgossipMapUnbound
-        expr: mapgossip_map_bound == 0
+        expr: mapgossip_map_bound == 0 unless mapgossip_map_held_back == 1
         for: 5m
         labels:
           severity: critical
         annotations:
           summary: "Map {{ $labels.map }} is not bound on {{ $labels.instance }}"
           description: "The target is not a map, or is a map of other sizes, so nothing is captured or written. Start the loader that pins the map, or fix --map; the agent binds the map as soon as it exists. `mapgossip maps` has the error."
+
+      - alert: MapgossipMapHeldBack
+        expr: mapgossip_map_held_back == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Map {{ $labels.map }} is held back on {{ $labels.instance }}"
+          description: "The map is not replicated, because its programs keep a time, an interface or a counter in bytes that have no field. `mapgossip status` has the lines to add. Give them to all hosts, and reload."
 
       - alert: MapgossipProgramGone
         expr: mapgossip_map_program_gone == 1
