@@ -50,7 +50,7 @@
 // Apply moves its thread between CPUs for an LRU map with BPF_F_NO_COMMON_LRU, which takes
 // sched_setaffinity(2), and CAP_PERFMON to find the lists with free elements: see lru_spread.go.
 //
-// InsertSearcher and MemoryScanner read the kernel's memory. That takes Linux 5.10 with BTF, and CAP_PERFMON.
+// InsertSearcher, MemoryScanner and Uses read the kernel's memory. That takes Linux 5.10 with BTF, and CAP_PERFMON.
 //
 // # Hazards
 //

@@ -81,6 +81,7 @@ func (h *Host) Close() error {
 	h.capture.Writer.Close()
 	h.notes.close()
 	h.uses.close()
+	h.codes.close()
 	h.slices.close()
 	return nil
 }

@@ -27,9 +27,11 @@ type Kernel interface {
 	Describe(target string) (Description, error)
 
 	// Uses returns what the loaded programs that use one of these maps do with the elements of all
-	// their maps. Maps have the numbers that Describe returns. It leaves out what agents do. That takes CAP_SYS_ADMIN and
-	// CAP_SYSLOG. Each program is read once, which can take a second. Errors: ErrPermission, ErrUnsupported for a program
-	// that is too large, and the cause of the end of ctx.
+	// their maps. Maps have the numbers that Describe returns. It leaves out what agents do.
+	// Each program is analyzed once, which can take a second. If one of these programs cannot be read,
+	// there is no result, because a missing use can change the meaning of the others. Since Linux 5.10,
+	// with the capabilities of Programs. Errors: ErrPermission, also for a blinded program; ErrUnsupported,
+	// also for a program that is too large; and the cause of the end of ctx.
 	Uses(ctx context.Context, maps []uint32) ([]code.Use, error)
 
 	// Inner returns the maps that are in an outer map (array_of_maps,
@@ -41,7 +43,9 @@ type Kernel interface {
 	Inner(target string) ([]string, error)
 
 	// Programs returns the loaded programs that use maps, without those of agents. A program uses an
-	// outer map, not those in it. Since Linux 5.9, with CAP_BPF and CAP_PERFMON. Errors: ErrPermission.
+	// outer map, not those in it. Since Linux 5.9, with BTF. The first call of Programs or Uses needs
+	// CAP_BPF and CAP_PERFMON; once it has succeeded, both need only CAP_BPF. Errors: ErrPermission,
+	// ErrUnsupported.
 	Programs() ([]Program, error)
 
 	// Callees returns the IDs of the programs in a prog_array. It needs CAP_SYS_ADMIN. Errors:

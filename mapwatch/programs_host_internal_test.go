@@ -11,7 +11,7 @@ import (
 // TestOwnProgramsAreKnown: the agent loads these programs with a replicated map. If one counted as a
 // user's program, the map would have lost its program afterwards.
 func TestOwnProgramsAreKnown(t *testing.T) {
-	for _, load := range []func() (*ebpf.CollectionSpec, error){loadArmed, loadInplace, loadLookup, loadTally, loadTimers, loadTypereader, loadWindow} {
+	for _, load := range []func() (*ebpf.CollectionSpec, error){loadArmed, loadCode, loadInplace, loadLookup, loadTally, loadTimers, loadTypereader, loadWindow} {
 		spec, err := load()
 		if err != nil {
 			t.Fatal(err)
