@@ -118,6 +118,9 @@ func (r *Reader) call(s *state, ins Instruction) {
 	default:
 		result.from = r.sets.number(source{origin: fromHost}, len(lanes{}))
 		r.escape(s, a[1:], result.from[0])
+		if bytes, known := length(a[2], 0); known && to.isExact() && to.kind == stackPointer && has("probe_read", "copy_from_user", "get_current_comm") {
+			r.store(s, to, 0, unknown, slices.Repeat([]set{result.from[0]}, bytes)) // These fill their buffer even if they fail.
+		}
 	}
 	s.called(result)
 }
@@ -213,13 +216,18 @@ func (r *Reader) escape(s *state, arguments []operand, written set) {
 		if p.at == nowhere || bytes <= 0 || bytes > math.MaxUint16 || p.kind != stackPointer && p.kind != valuePointer {
 			continue
 		}
+		likelyWritten := len(lanes{})
 		if size, _ := length(arguments[min(i+1, len(arguments)-1)], 0); size > 0 {
 			bytes = min(bytes, size)
+			likelyWritten = size
 		}
 		before := r.sources(s, p, 0, bytes)
 		r.use(Escapes, before...)
 		if p.kind == stackPointer {
 			for j := range before {
+				if j < likelyWritten {
+					before[j] = r.sets.doubted(before[j])
+				}
 				before[j] = r.sets.union(before[j], written)
 			}
 			r.store(s, p, 0, unknown, before)

@@ -100,6 +100,7 @@ func (r *Reader) put(m member, v value, sources []set, inPlace bool) {
 			r.mark(m, mark{restart: v.restart})
 			if v.n > 0 {
 				r.note(m, Adds, Unit{}, inPlace)
+				r.noteStep(m, v)
 			}
 		}
 		r.read(v)
@@ -119,6 +120,7 @@ func (r *Reader) put(m member, v value, sources []set, inPlace bool) {
 			does = Subtracts
 		}
 		r.note(m, does, Unit{}, inPlace)
+		r.noteStep(m, v)
 		if v.orZero && inPlace {
 			r.note(m, StoresNever, Unit{}, inPlace)
 		}
@@ -172,6 +174,9 @@ func (r *Reader) compare(s *state, ins Instruction) {
 	a, o := first.value, second.value
 	r.read(a)
 	r.read(o)
+	if asm.JumpOp(ins.Op&opMask) == asm.JSet {
+		r.noteMask(a, o)
+	}
 	a.shift, o.shift = 0, 0 // both are, or the constant is 0
 	r.markCompared(a, o, asm.JumpOp(ins.Op&opMask))
 	r.noteDifference(a.atLeast().plus(o.atLeast(), -1))

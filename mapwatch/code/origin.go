@@ -217,6 +217,14 @@ func (t *sets) changed(c change, all ...set) set {
 	return result
 }
 
+// doubted returns the sources of a byte that may have been overwritten. Compilers reuse stack slots, so
+// the clock or an interface that was there is no proof any more.
+func (t *sets) doubted(s set) set {
+	ofHost := func(s source) bool { return s.origin == fromClock || s.origin == fromInterface }
+	others := t.in(s, func(s source) bool { return !ofHost(s) })
+	return t.union(t.of(others...), t.changed(change{does: loses}, t.of(t.in(s, ofHost)...)))
+}
+
 // number returns the lanes of a number of so many bytes.
 func (t *sets) number(s source, bytes int) (l lanes) {
 	for i := range bytes {

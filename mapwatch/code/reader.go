@@ -18,6 +18,8 @@ type Reader struct {
 	marks map[mark]bool
 	ends  map[link]bool // a member, and a port in the same map that programs compare it with
 
+	operations map[operation]bool
+
 	flows    map[flow]bool
 	stored   map[store]bool
 	meetings map[meeting]bool
@@ -45,6 +47,10 @@ const (
 	sizeMask = 0x18
 	register = 0x08 // whether the operand is one
 )
+
+// speculationBarrier is BPF_ST | BPF_NOSPEC, which stores nothing. The verifier inserts it if the
+// loader lacks CAP_PERFMON.
+const speculationBarrier = 0xc2
 
 // Pseudo registers in the source of a constant of 8 bytes, and of a call (linux/bpf.h).
 const (
@@ -109,6 +115,7 @@ func (r *Reader) Add(o *Reader) {
 	maps.Copy(r.pairs, o.pairs)
 	maps.Copy(r.marks, o.marks)
 	maps.Copy(r.ends, o.ends)
+	maps.Copy(r.operations, o.operations)
 	maps.Copy(r.flows, o.flows)
 	maps.Copy(r.stored, o.stored)
 	maps.Copy(r.meetings, o.meetings)
@@ -122,6 +129,7 @@ func (r *Reader) begin() {
 		r.pairs = make(map[link]bool)
 		r.marks = make(map[mark]bool)
 		r.ends = make(map[link]bool)
+		r.operations = make(map[operation]bool)
 		r.shapes = make(map[uint32]Map)
 		r.flows = make(map[flow]bool)
 		r.stored = make(map[store]bool)
@@ -269,6 +277,9 @@ func (r *Reader) step(s *state, ins Instruction, pc int) {
 		if op == asm.Sub {
 			r.meet(dst.from, src.from, false)
 		}
+		if op == asm.And {
+			r.noteMask(dst.value, src.value)
+		}
 		result := operand{r.calculate(dst.value, src.value, ins), r.sets.calculate(dst.from, src.from, src.value, ins)}
 		if result.value == unknown {
 			r.read(dst.value)
@@ -300,6 +311,9 @@ func (r *Reader) step(s *state, ins Instruction, pc int) {
 		}
 		s.set(ins.Dst, r.fetch(s, src, int(ins.Off), bytes))
 	case asm.StClass:
+		if ins.Op == speculationBarrier {
+			return
+		}
 		from := r.sets.constant(int64(ins.Imm))
 		r.store(s, dst, int(ins.Off), constant(int64(ins.Imm)), from[:bytes])
 	case asm.StXClass:
@@ -474,8 +488,8 @@ func (r *Reader) atomic(s *state, to operand, ins Instruction, bytes int) {
 	if ins.Imm != xchg && ins.Imm != cmpxchg && ins.Imm != release {
 		v.from = r.sets.calculate(before.from, v.from, v.value, Instruction{Op: uint8(ins.Imm &^ fetches)})
 		step := constant(1) // whatever is added, it is a count
-		if v.isConstant() && int32(v.n) < 0 {
-			step = constant(-1)
+		if v.isConstant() && v.n != some && int32(v.n) != 0 {
+			step = constant(int64(int32(v.n)))
 		}
 		v.value = unknown
 		if asm.ALUOp(ins.Imm&^fetches) == asm.Add && before.member().of != 0 {

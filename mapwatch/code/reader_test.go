@@ -337,3 +337,14 @@ func TestReadGateway(t *testing.T) {
 		t.Errorf("%v: got\n%s\nwant\n%s", err, &got, want)
 	}
 }
+
+// TestSpeculationBarrier: the barrier has the class of a store through r0.
+func TestSpeculationBarrier(t *testing.T) {
+	program := encode(t, asm.Instructions{asm.LoadMapValue(asm.R0, 1, 0), asm.Mov.Imm(asm.R1, 0), asm.Mov.Imm(asm.R0, 0), asm.Return()})
+	program[2] = Instruction{Op: speculationBarrier}
+	var r Reader
+	r.Read(t.Context(), Program{Instructions: program, Call: call, Maps: map[uint32]Map{1: {ID: 7, KeyBytes: 4, ValueBytes: 8}}})
+	if uses := r.Uses(); Writes(uses, 7) {
+		t.Errorf("the program writes: %v", uses)
+	}
+}

@@ -76,6 +76,7 @@ type Use struct {
 	InPlace  bool // through the pointer that a look-up gave
 	Swapped  bool // of TakesPort: the two bytes change places
 	From, To Member
+	FlagBits int // of Adds and Subtracts: so many of the lowest bits are flags, and only the others count
 
 	First, Last uint16
 	After       time.Duration
@@ -103,6 +104,11 @@ func (r *Reader) Uses() []Use {
 	all = slices.DeleteFunc(all, func(u Use) bool {
 		return u.Does == MayBeTime && slices.ContainsFunc(known, func(o Use) bool { return u.within(o.Member) })
 	})
+	for i, u := range all {
+		if u.Does == Adds || u.Does == Subtracts {
+			all[i].FlagBits = r.flagBits(u.Member)
+		}
+	}
 	slices.SortFunc(all, compareUses)
 	return slices.Compact(all)
 }
@@ -185,6 +191,8 @@ func (u Use) String() string {
 		text += fmt.Sprintf(" from %s to %s", u.From, u.To)
 	case u.Does == TimesOut:
 		text += fmt.Sprint(" after ", u.After)
+	case u.FlagBits > 0:
+		text += fmt.Sprintf(" from bit %d", u.FlagBits)
 	case u.Unit.Jiffies:
 		text += fmt.Sprintf(", in jiffies/%d", u.Unit.By)
 	case u.Unit.By > 1:

@@ -268,6 +268,15 @@ func (v value) orAny(o value) value {
 		}
 		return unknown
 	}
+	for i, t := range o.terms { // Compilers join what programs do with the same member of two maps.
+		if t.of = v.terms[i].of; t == v.terms[i] {
+			v.terms[i].of |= o.terms[i].of
+			o.terms[i].of = v.terms[i].of
+		}
+	}
+	if v == o {
+		return v
+	}
 	if joined, is := v.orRestart(o); is {
 		return joined
 	}

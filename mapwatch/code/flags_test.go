@@ -1,0 +1,61 @@
+package code
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/cilium/ebpf/asm"
+)
+
+// readUses returns the uses of a program that begins with pointers into map 1 in r6, and into map 2 in r7.
+func readUses(t *testing.T, body ...asm.Instruction) []Use {
+	t.Helper()
+	program := slices.Concat(asm.Instructions{asm.LoadMapValue(asm.R6, 1, 0), asm.LoadMapValue(asm.R7, 2, 0)}, body, asm.Instructions{asm.Mov.Imm(asm.R0, 0), asm.Return()})
+	var r Reader
+	if !r.Read(t.Context(), Program{Instructions: encode(t, program), Call: call, Maps: map[uint32]Map{1: {ID: 1, KeyBytes: 4, ValueBytes: 16}, 2: {ID: 2, KeyBytes: 4, ValueBytes: 16}}}) {
+		t.Fatal("the program was not read whole")
+	}
+	return r.Uses()
+}
+
+func TestFlagsBelowACounter(t *testing.T) {
+	load := asm.LoadMem(asm.R1, asm.R6, 0, asm.DWord)
+	mask := func(n int32) asm.Instructions { return asm.Instructions{load, asm.And.Imm(asm.R1, n)} }
+	add := func(n int32) asm.Instructions {
+		return asm.Instructions{load, asm.Add.Imm(asm.R1, n), asm.StoreMem(asm.R6, 0, asm.R1, asm.DWord)}
+	}
+	addAtOnce := asm.Instructions{asm.Mov.Imm(asm.R1, 256), asm.AddAtomic.Mem(asm.R6, asm.R1, asm.DWord, 0)}
+	addLength := asm.Instructions{load, asm.Add.Reg(asm.R1, asm.R9), asm.StoreMem(asm.R6, 0, asm.R1, asm.DWord)}
+	for name, test := range map[string]struct {
+		program  asm.Instructions
+		flagBits int
+	}{
+		"xdp-filter":            {slices.Concat(mask(5), add(64)), 6},
+		"an atomic addition":    {slices.Concat(mask(1), addAtOnce), 8},
+		"a test of one byte":    {slices.Concat(asm.Instructions{asm.LoadMem(asm.R1, asm.R6, 0, asm.Byte), {OpCode: asm.JSet.Op(asm.ImmSource), Dst: asm.R1, Constant: 2}}, add(64)), 6},
+		"the smaller step":      {slices.Concat(mask(1), add(64), add(4)), 2},
+		"blocks of 64 bytes":    {add(64), 0},
+		"every 64th block":      {slices.Concat(mask(4095), add(64)), 0},
+		"every other packet":    {slices.Concat(mask(1), add(1)), 0},
+		"also a varying step":   {slices.Concat(mask(1), add(64), addLength), 0},
+		"flags of another word": {slices.Concat(asm.Instructions{asm.LoadMem(asm.R1, asm.R6, 8, asm.DWord), asm.And.Imm(asm.R1, 1)}, add(64)), 0},
+	} {
+		want := Use{Member: Member{Map: 1, Bytes: 8}, Does: Adds, InPlace: true, FlagBits: test.flagBits}
+		if uses := readUses(t, test.program...); !slices.Contains(uses, want) {
+			t.Errorf("%s: got %v, want %v", name, uses, want)
+		}
+	}
+}
+
+// TestOneAdditionForTwoMaps: the compiler has moved the addition behind the place where two paths meet.
+func TestOneAdditionForTwoMaps(t *testing.T) {
+	uses := readUses(t, asm.LoadMem(asm.R1, asm.R6, 0, asm.DWord), asm.JEq.Imm(asm.R9, 1, "add"),
+		asm.Mov.Reg(asm.R6, asm.R7), asm.LoadMem(asm.R1, asm.R6, 0, asm.DWord),
+		asm.Add.Imm(asm.R1, 1).WithSymbol("add"), asm.StoreMem(asm.R6, 0, asm.R1, asm.DWord))
+	for id := uint32(1); id <= 2; id++ {
+		counter := Member{Map: id, Bytes: 8}
+		if !slices.Contains(uses, Use{Member: counter, Does: Adds, InPlace: true}) || slices.Contains(uses, Use{Member: counter, Does: StoresOther, InPlace: true}) {
+			t.Errorf("map %d is not only counted up: %v", id, uses)
+		}
+	}
+}
