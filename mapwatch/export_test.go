@@ -73,3 +73,17 @@ func RefuseWrites(m Map, refuse func(key []byte) error) *atomic.Int64 {
 
 // AbandonWatch ends a watch with hooks as kill -9 of its process does.
 func AbandonWatch(w Watch) { w.(*hookWatch).Abandon() }
+
+// AnalysisOf returns what identifies the cached analysis of a program, or nil if h has none.
+func AnalysisOf(h *Host, program uint32) *analysis {
+	h.codes.mu.Lock()
+	defer h.codes.mu.Unlock()
+	return h.codes.analyses[program]
+}
+
+// BreakCodeIterator makes each load of bpf/code.bpf.c fail, until the caller calls the result.
+func BreakCodeIterator() (repair func()) {
+	object := _CodeBytes
+	_CodeBytes = nil
+	return func() { _CodeBytes = object }
+}

@@ -58,3 +58,30 @@ func TestPrograms(t *testing.T) {
 	}
 	runtime.KeepAlive(program)
 }
+
+// BenchmarkPrograms lists 200 programs with 8 maps each.
+func BenchmarkPrograms(b *testing.B) {
+	need.Root(b)
+	need.BPF(b)
+	var references asm.Instructions
+	for range 8 {
+		m, _ := newVariables(b, 0)
+		references = append(references, asm.LoadMapPtr(asm.R1, m.FD()))
+	}
+	for range 200 {
+		program, err := ebpf.NewProgram(&ebpf.ProgramSpec{Name: "listed", Type: ebpf.SocketFilter, Instructions: append(references, asm.Mov.Imm(asm.R0, 0), asm.Return())})
+		if err != nil {
+			b.Fatal(err)
+		}
+		defer program.Close()
+	}
+	h := openHost(b)
+	if _, err := h.Programs(); err != nil {
+		b.Fatal(err)
+	}
+	for b.Loop() {
+		if _, err := h.Programs(); err != nil {
+			b.Fatal(err)
+		}
+	}
+}
