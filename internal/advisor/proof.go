@@ -163,7 +163,8 @@ func (c *choices) translate(purpose string, fields []schema.Field) {
 
 // offerSum offers count fields, which need a single hash map or array.
 func (c *choices) offerSum(purpose string, fields []schema.Field) {
-	if c.shape.Type == mapwatch.TypeLPMTrie || option.HasCopies(c.config.MapConfig) {
+	hasCount := slices.ContainsFunc(fields, func(f schema.Field) bool { return f.Kind == schema.Count })
+	if !hasCount || c.shape.Type == mapwatch.TypeLPMTrie || option.HasCopies(c.config.MapConfig) {
 		return
 	}
 	before := len(c.said)
@@ -195,7 +196,7 @@ func (c *choices) fits(fields ...schema.Field) bool {
 
 func withKind(fields []schema.Field, kind schema.Kind) (changed []schema.Field) {
 	for _, f := range fields {
-		changed = append(changed, schema.Field{Name: f.Name, Kind: kind})
+		changed = append(changed, schema.Field{Name: f.Name, Kind: kind, Bits: f.Bits})
 	}
 	return changed
 }

@@ -2,6 +2,7 @@ package sample
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -79,6 +80,10 @@ func (w *Watched) prove(u code.Use) (p Proved, proved bool) {
 	case w.counts(u, t):
 		p = Proved{Nature: IsCounter, Field: w.suspect(u.Member, schema.Count, "").Field, Restarts: t.resets}
 		p.Field.Up = !t.subtracts
+		if u.FlagBits > 0 { // A count field is a whole number, and would add up the flags, too.
+			highest := 8*w.locate(p.Field).Bytes - 1
+			p.Field = schema.Field{Name: p.Field.Name, Kind: schema.Local, Bits: fmt.Sprintf("%d-%d", u.FlagBits, highest)}
+		}
 	default:
 		return p, false
 	}
