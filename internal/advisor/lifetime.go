@@ -69,7 +69,7 @@ func (c *candidate) proposeLifetime(life sample.Life) {
 		c.proposeTimer(longest)
 	}
 	if !c.used && len(c.samples.Uses) == 0 && c.Advice.HasKind(schema.Time) && !c.Advice.HasKind(schema.Count) {
-		c.ask("no packet was seen to update its timestamps, so idle-timeout and keeps are not known: run this %s, to read the programs, or for longer", privilege.As(privilege.SysAdmin))
+		c.ask("no packet was seen to update its timestamps, so idle-timeout and keeps are not known: run this %s, to read the programs, or for longer", privilege.As(privilege.Perfmon))
 	}
 }
 

@@ -15,10 +15,11 @@ type Capability uint8
 const (
 	DACOverride Capability = 1
 	SysAdmin    Capability = 21
+	Perfmon     Capability = 38
 )
 
 func (c Capability) String() string {
-	return map[Capability]string{DACOverride: "CAP_DAC_OVERRIDE", SysAdmin: "CAP_SYS_ADMIN"}[c]
+	return map[Capability]string{DACOverride: "CAP_DAC_OVERRIDE", SysAdmin: "CAP_SYS_ADMIN", Perfmon: "CAP_PERFMON"}[c]
 }
 
 // As returns the phrase that tells the user how to obtain a capability: "as root", or the

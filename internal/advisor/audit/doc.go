@@ -5,8 +5,8 @@
 // All callers use this one comparison, so they cannot disagree about a program: agent --check prints
 // the findings, a running agent shows them in its status, and a rehearsal reports them as obstacles.
 //
-// An audit only reads, and does not use the event loop. Most findings need the code of the
-// programs, and reading that code needs privileges that an agent usually drops. A privileged
+// An audit only reads, and does not use the event loop. Some findings need maps that have no pin,
+// and opening those needs CAP_SYS_ADMIN, which an agent usually drops. A privileged
 // command can audit on the agent's behalf; see OfAgent.
 //
 // Start at Run in audit.go. reach.go finds the programs' unreplicated maps, and account.go decides
