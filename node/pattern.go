@@ -61,6 +61,36 @@ func (mt *matcher) unmatched() (targets []string) {
 	return targets
 }
 
+// checkOuters returns an error for each pattern PIN/* whose PIN is a map of maps, unless its options
+// say that the inner maps are one. It lets a start or a reload fail before a map is bound. If the
+// outer map comes later, hostmap.Opener.Fits refuses it then.
+func (mt *matcher) checkOuters(configured option.Set) error {
+	var faults []error
+	for _, c := range configured {
+		if !option.IsPattern(c.MapConfig) || !mt.isOuter(c.Target) {
+			continue
+		}
+		m, err := option.WithProfile(option.MapAt(c, option.NameOf(c.Target), c.Target).MapConfig)
+		if err != nil { // The pattern skips the map, and says why.
+			continue
+		}
+		if err := option.InnerFault(m); err != nil {
+			faults = append(faults, fmt.Errorf("map %s: %w: %w", m.Name, ErrConfig, err))
+		}
+	}
+	return errors.Join(faults...)
+}
+
+// isOuter reports whether a pattern stands for the inner maps of a map of maps. That stays so while a
+// loader replaces the outer map's pin.
+func (mt *matcher) isOuter(pattern string) bool {
+	if !option.IsInner(pattern) {
+		return false
+	}
+	_, err := mt.kernel.Inner(pattern)
+	return err == nil || slices.ContainsFunc(mt.maps.targets, func(m option.Parsed) bool { return m.Target == pattern })
+}
+
 // patterns is what the matcher knows of the pins that patterns stand for.
 type patterns struct {
 	unpinned map[string]int64  // boot: since when there is no pin at the target of a map that a pattern found

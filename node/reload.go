@@ -126,7 +126,7 @@ func (c Config) needsRestart(o Config) (names []string) {
 // reload is Reload for a valid configuration, on the event loop. maps are those of c in force. All that can fail comes first.
 func (bd *binder) reload(ctx context.Context, c Config, maps option.Set) error {
 	taken, err := bd.checkTargets(maps)
-	if err := errors.Join(err, bd.checkLinks(maps)); err != nil {
+	if err := errors.Join(err, bd.patterns.checkOuters(maps), bd.checkLinks(maps)); err != nil {
 		return err
 	}
 	if len(c.Keyring) > 0 {

@@ -132,7 +132,7 @@ func TestSuggestMaps(t *testing.T) {
 			Fields: "value[0:8]: time", Apply: node.ApplyTakeover, IdleTimeout: time.Hour, Refresh: 15 * time.Second, Keeps: "reverse=value[8:14]+0x0000\nbindings=key[0:4]"}}}
 	connections.Advice.Fields = []sample.Advised{{Field: schema.Field{Name: "value[0:8]", Kind: schema.Time}, Reason: "changes set it", Sure: true}}
 	reverse := advisor.Proposal{Shared: true, Questions: connections.Questions, MapConfig: node.MapConfig{Name: "reverse", Target: "name:reverse"}}
-	bindings := advisor.Proposal{Shared: true, MapConfig: node.MapConfig{Name: "bindings", Target: "name:binding/*", MapOptions: node.MapOptions{PerCPU: node.PerCPUAny, Timer: 90 * time.Second, Types: "nat.o"}}}
+	bindings := advisor.Proposal{Shared: true, MapConfig: node.MapConfig{Name: "bindings", Target: "name:binding", MapOptions: node.MapOptions{PerCPU: node.PerCPUAny, Timer: 90 * time.Second, Types: "nat.o"}}}
 	bindings.Fields = "value.packets: local"
 	bindings.Advice.Fields = []sample.Advised{{Field: schema.Field{Name: "value.packets", Kind: schema.Local}}}
 	settings := advisor.Proposal{Why: "settings", Questions: []string{"nothing changed"}, MapConfig: node.MapConfig{Name: "settings", Target: "/sys/fs/bpf/nat/settings"}}

@@ -61,7 +61,7 @@ func TestSettingsOfMaps(t *testing.T) {
 		{"For connections that must survive a failover", "idle-timeout keeps free group apply"},
 		{"For a new version of your program", "convert"},
 		{"To share less", "direction events only members exclude"},
-		{"For special types of maps", "percpu evict into loader"},
+		{"For special types of maps", "percpu evict into inner loader"},
 		{"Rarely needed, because the idle timeout implies them", "deletes refresh timer"},
 	} {
 		help.WriteString("\n" + group.heading + "\n")

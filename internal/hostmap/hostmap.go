@@ -69,7 +69,7 @@ func (o *Opener) openOne(target string) (mapwatch.Map, error) {
 	m, err := o.Kernel.Open(target)
 	if errors.Is(err, mapwatch.ErrType) {
 		if _, not := o.Kernel.Inner(target + "/*"); not == nil {
-			err = fmt.Errorf("%w; to replicate the maps in it as one, write %s/*", err, target)
+			err = fmt.Errorf("%w; the target %s/* stands for its inner maps: %s", err, target, option.InnerChoice)
 		}
 	}
 	return m, err

@@ -120,6 +120,7 @@ func Faults(m MapConfig) (faults []Fault) {
 	known, err := WithProfile(m)
 	if err == nil {
 		m = known
+		fault("target", checkNamedOuter(m))
 	}
 	fault("profile", err)
 	faults = append(faults, Contradictions(m)...)
@@ -176,6 +177,8 @@ func checkOption(m MapConfig, o Option) error {
 		return checkOnly(m)
 	case "into":
 		return checkInto(m)
+	case "inner":
+		return checkInner(m)
 	case "group":
 		return ValidName("group name", m.Group, MaxNameBytes)
 	case "profile":
@@ -189,6 +192,9 @@ func checkOption(m MapConfig, o Option) error {
 }
 
 func checkChoice(value string, o Option) error {
+	if o.Name == "inner" && value != InnerSame {
+		return fmt.Errorf("inner %q: %s", value, InnerChoice)
+	}
 	if choices := strings.Split(o.Value, "|"); value != "" && len(choices) > 1 && !slices.Contains(choices, value) {
 		last := len(choices) - 1
 		return fmt.Errorf("%s %q: want %s or %s", o.Name, value, strings.Join(choices[:last], ", "), choices[last])

@@ -55,6 +55,9 @@ func WithDefaults(c MapConfig, p profile.Profile) (MapConfig, error) {
 	}
 	ownTimeout := c.IdleTimeout != 0
 	for _, o := range Options() {
+		if o.Name == "inner" && !IsInner(c.Target) { // The user may name a single inner map.
+			continue
+		}
 		unset := !isSet(c.MapOptions, o)
 		if need, has := m.Needs[o.Name]; has && unset {
 			return c, fmt.Errorf("profile %s needs the option %s, because %s: add a line such as '%[2]s: %[4]s'", p.Name, o.Name, need.Why, need.Example)

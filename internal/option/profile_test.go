@@ -13,6 +13,10 @@ func TestProfileOptions(t *testing.T) {
 	for _, p := range profile.All() {
 		for _, m := range p.Maps {
 			c := MapConfig{Name: m.Name, Target: "/bpf/map", MapOptions: MapOptions{Profile: p.Name}}
+			if m.Options["inner"] != "" {
+				c.Target += "/*"
+				c.Name = strings.TrimSuffix(c.Name, "*")
+			}
 			for name, need := range m.Needs {
 				if err := c.Set(name, need.Example); err != nil {
 					t.Error(err)

@@ -50,6 +50,9 @@ func MapAt(pattern Parsed, name, target string) Parsed {
 	m.Target = target
 	m.Exclude = ""
 	m.excluded = nil
+	if !IsInner(target) { // The pattern has turned out to be a directory.
+		m.Inner = ""
+	}
 	return m
 }
 

@@ -130,6 +130,10 @@ type MapOptions struct {
 	// Programs look there for what they do not find in the map, and do not write there. Its
 	// values may be the first bytes of the map's. For BPF_MAP_TYPE_LRU_HASH only. Empty: none.
 	Into string
+	// Inner, if "same", says that the inner maps of a target OUTER/* hold the same data, as with one
+	// for each CPU. They all become one map, and each gets the entries of the others. Such a target
+	// needs Inner or Into. Inner maps that differ, as with one for each tenant, each need a MapConfig.
+	Inner string
 	// Group is a name that maps have in common if elements of later ones in the configuration
 	// refer to elements of earlier ones. Their entries arrive in that order. Empty: none.
 	Group string

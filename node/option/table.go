@@ -200,6 +200,16 @@ an entry only if it has an older copy. A pin path or OUTER/*
 			example: `into: /sys/fs/bpf/nat/others    # write remote entries into this fallback map of an LRU map`,
 		},
 		{
+			name: "inner", choices: []string{"same"}, without: true,
+			text: &o.Inner,
+			help: `OUTER/* needs this option or into. All inner maps become one:
+each gets the entries of the others, which suits one map for
+each CPU. If they differ, as with one for each tenant, give
+each inner map an item of its own instead (default: none)`,
+			example: `- target: name:cpu_flows/*
+  inner: same         # all inner maps become one. If they differ, give each an item of its own instead`,
+		},
+		{
 			name: "group", value: "NAME",
 			text: &o.Group,
 			help: `maps whose elements refer to each other. Name the map that the

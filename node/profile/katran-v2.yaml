@@ -21,6 +21,8 @@ maps:
     fields:
       value.pos: number in reals by value[0:17]    # address and flags
       value.atime: time
-    options: {refresh: 7s}
+    options:
+      refresh: 7s
+      inner: same    # Katran has a map for each core, so all inner maps become one. Maps that differ would each need an item
   - {<<: *flows, name: katran_lru*}
   - {<<: *flows, name: fallback_cache}

@@ -16,6 +16,8 @@ maps:
     value_bytes: 16
     members: {value.atime: "value[8:16]"}
     fields: {value.atime: time}
-    options: {refresh: 7s}
+    options:
+      refresh: 7s
+      inner: same    # Katran has a map for each core, so all inner maps become one. Maps that differ would each need an item
   - {<<: *flows, name: katran_lru*}
   - {<<: *flows, name: fallback_cache}

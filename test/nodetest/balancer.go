@@ -35,6 +35,8 @@ func (r *Rig) AddBalancer(i int, into bool) *Balancer {
 	if into {
 		b.Config.Maps[0].Into = OthersPin + "/*"
 		b.Renew(OthersPin, &b.Others, 4)
+	} else {
+		b.Config.Maps[0].Inner = "same"
 	}
 	return b
 }

@@ -157,6 +157,16 @@ func (s Setup) inspect(ctx context.Context, m unshared, inner []uint32, sessions
 	return shape, "{target: " + target + ", deletes: newest}"
 }
 
+// shareInner returns the remedy for an unreplicated map of maps. The line "share" is no answer by
+// itself, because only the user knows whether the inner maps may become one.
+func (s Setup) shareInner(share string) string {
+	remedy := "add '" + share + "' to the maps"
+	if !s.opensByID() {
+		remedy += ", and restart the agents with CAP_SYS_ADMIN, which a map of maps needs"
+	}
+	return remedy + ". In that item, " + option.InnerChoice
+}
+
 func localLine(target string, confirmed bool) string {
 	if confirmed {
 		target += option.Confirmed
@@ -201,8 +211,8 @@ func (r *Result) account(ctx context.Context, in reach, replicated, allocators [
 		shape, share := s.inspect(ctx, m, in.inner[m.ID], sessions)
 		m.numbers, m.share, m.carried = s.numbersOf(m), share, s.carriedBytes(m, shape, uses)
 		m.before = s.pinFirst(m.ID, m.Name, m.target())
-		if len(in.inner[m.ID]) > 0 && share != "" && !s.opensByID() {
-			m.before = "add '" + share + "' to the maps, and restart the agents with CAP_SYS_ADMIN, which a map of maps needs"
+		if len(in.inner[m.ID]) > 0 && share != "" {
+			m.before = s.shareInner(share)
 		}
 		allocates, free := advisor.SuspectAllocator(m.target(), m.Type, m.uses)
 		takesFree := m.Type == mapwatch.TypeArray || mapwatch.IsFreeList(m.Type)

@@ -409,3 +409,26 @@ func TestPinsAreSearchedOnlyIfProgramsUseAMap(t *testing.T) {
 		}
 	}
 }
+
+// TestOfferOfInnerMaps checks that no ready answer makes the inner maps of a map of maps one.
+func TestOfferOfInnerMaps(t *testing.T) {
+	a := newAgent("")
+	a.flows.SetUses(use(code.Reads))
+	a.configured[0].Target, a.maps[0].Target = "name:flows", "name:flows"
+	a.second = "/nowhere/red"
+	a.SetInner(dir+"tenants", a.AddMap(mapwatch.Shape{Target: a.second}))
+	a.Unload(a.second)
+	s := a.onHost(3)
+	s.Kernel = insertsIntoOuter{a}
+	r, _ := Run(t.Context(), s)
+	if list := r.Findings; len(list) != 1 || !strings.Contains(list[0].Remedy, option.InnerChoice) || len(list[0].Answers) > 0 {
+		t.Errorf("%+v", list)
+	}
+}
+
+// insertsIntoOuter is a kernel whose programs insert elements into the inner maps of the map with ID 3.
+type insertsIntoOuter struct{ *agent }
+
+func (insertsIntoOuter) Uses(context.Context, []uint32) ([]code.Use, error) {
+	return []code.Use{{Member: code.Member{Map: 3, Key: true, Bytes: 8}, Does: code.Inserts}}, nil
+}

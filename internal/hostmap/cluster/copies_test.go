@@ -102,7 +102,7 @@ func TestUnwrittenCopyIsNoDelete(t *testing.T) {
 func TestSenderKeepsItsOnlyCopy(t *testing.T) {
 	withInnerHashes(t, func(t *testing.T, a, b *nodetest.Balancer) {
 		a.Reconfigure(t, func(c *node.Config) {
-			c.Maps = []node.MapConfig{{Target: nodetest.OwnPin + "/*", MapOptions: node.MapOptions{Direction: node.DirectionSend}}}
+			c.Maps = []node.MapConfig{{Target: nodetest.OwnPin + "/*", MapOptions: node.MapOptions{Inner: "same", Direction: node.DirectionSend}}}
 		})
 		a.Set(t, 0, 2, 5)
 		wantCopies(t, 2, 5, b)
@@ -134,6 +134,7 @@ func TestDeleteOfOneLRUCopy(t *testing.T) {
 func deleteLRUCopy(t *testing.T, mode mapwatch.Mode, options node.MapOptions, want int) {
 	r := nodetest.New(t, 0, nodetest.LAN)
 	a, b := r.AddBalancer(0, false), r.AddBalancer(1, false)
+	options.Inner = "same"
 	b.Config.Maps[0].MapOptions = options
 	for _, h := range []*nodetest.Balancer{a, b} {
 		h.Config.Capture = mode

@@ -31,6 +31,7 @@ func (r *run) items(h *host) string {
 	switch r.form {
 	case inner:
 		lines[1] += "/*"
+		lines = append(lines, "inner: same")
 	case fallback:
 		lines = append(lines, "into: "+pin+"_fallback")
 	}

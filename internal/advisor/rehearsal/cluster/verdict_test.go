@@ -142,7 +142,7 @@ func TestUnwritableMap(t *testing.T) {
 	for name, config := range map[string]node.MapConfig{
 		"into":       {Name: "more", Target: nodetest.OwnPin, MapOptions: node.MapOptions{Into: nodetest.OthersPin}},
 		"into inner": {Name: "more", Target: nodetest.OwnPin, MapOptions: node.MapOptions{Into: outer + "/*"}},
-		"inner":      {Name: "more", Target: outer + "/*"},
+		"inner":      {Name: "more", Target: outer + "/*", MapOptions: node.MapOptions{Inner: "same"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
