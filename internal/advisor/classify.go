@@ -12,7 +12,6 @@ import (
 	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
 const ofEachCPU = "statistics or scratch space of each CPU"
@@ -72,6 +71,7 @@ func (c *candidate) classifyBySamples() {
 	if c.Shared {
 		c.askGaps(life)
 		c.share(life)
+		c.withholdHostKeyed()
 	}
 }
 
@@ -91,11 +91,11 @@ func (c *candidate) whyShared(life sample.Life) (why string, isState bool) {
 	windows := c.Advice.HasKind(schema.Count)
 	times := windows || c.Advice.HasKind(schema.Time)
 	written := c.samples.IsState() && !c.shape.IsArray() // The code shows that programs write state to the map.
-	switch member := HostLocalMember(c.samples.Key.Layout); {
+	switch key, isOfHost := c.samples.HostKey(nil); {
 	case c.Advice.HostKeys:
 		return "its keys contain timestamps of this host", false
-	case member != "":
-		return "its keys are valid on this host only: " + member, false
+	case isOfHost:
+		return key.Evidence(), false
 	case c.judgement.Purpose == sample.TimedBans:
 		return "timed bans: each element has its end", true
 	case c.judgement.Purpose == sample.Quota && c.judgement.Sure:
@@ -224,20 +224,29 @@ func perCPUFor(w *sample.Watched, a sample.Advice) option.PerCPU {
 	return option.PerCPUAny
 }
 
-// HostLocalMember returns the name of a struct member that identifies a host-local object, such as
-// a socket or a process. It returns "" if the layout has no such member.
-func HostLocalMember(l layout.Layout) string {
-	for _, f := range l.Fields {
-		for word := range strings.SplitSeq(strings.ToLower(f.Name), "_") {
-			if slices.Contains([]string{"cookie", "pid", "tgid", "tid", "cgroup", "cgid", "netns", "inode", "ino", "sk", "sock", "cpu", "fd"}, word) {
-				return f.Name
-			}
+// withholdHostKeyed withholds a map that the user has chosen, if its keys belong to one host.
+func (c *candidate) withholdHostKeyed() {
+	key, found := c.samples.HostKey(nil)
+	if !found {
+		return
+	}
+	c.withhold(key.Evidence())
+	c.Advice.Fields = slices.DeleteFunc(slices.Clone(c.Advice.Fields), func(f sample.Advised) bool { return c.samples.IsMoot(f, nil) })
+	c.takeFields()
+	c.Questions = nil // No answer would make the keys valid on another host.
+}
+
+// askHostKeys warns of each map whose keys belong to one host, and that is shared or offered all the
+// same: the user has chosen the map, or elements of a shared map refer to it.
+func askHostKeys(all []*candidate) {
+	for _, c := range all {
+		if c.samples == nil || (!c.Shared && !c.Unconfirmed) {
+			continue
 		}
-		if name := HostLocalMember(f.Layout); name != "" {
-			return name
+		if key, found := c.samples.HostKey(nil); found {
+			c.ask("%s: %s", key.Evidence(), sample.HostKeyRemedy)
 		}
 	}
-	return ""
 }
 
 // IsScratch reports whether a map is scratch space for one packet: a small per-CPU array whose

@@ -180,7 +180,7 @@ func TestPropose(t *testing.T) {
 	if !sample.HasTimer(member("timer", "struct bpf_timer")) || sample.HasTimer(member("lock", "struct bpf_spin_lock")) {
 		t.Error("a bpf_timer in a value is not found")
 	}
-	if HostLocalMember(member("sock_cookie", "")) == "" || HostLocalMember(member("rapid", "")) != "" {
+	if !sample.HasHostKey(member("sock_cookie", "")) || sample.HasHostKey(member("rapid", "")) {
 		t.Error("socket cookies are not told from other keys")
 	}
 	if !sample.IsStatistics("nat64_stats_map") || sample.IsStatistics("v6_state_map") || sample.IsStatistics("static") {

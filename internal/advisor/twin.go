@@ -142,7 +142,7 @@ func (o *observation) isEmpty() bool {
 // of another map.
 func (o *observation) isEmptyLike(other *observation) bool {
 	l := o.samples.Value.Layout
-	return o.isEmpty() && HostLocalMember(o.samples.Key.Layout) == "" && !o.shape.IsArray() &&
+	return o.isEmpty() && !sample.HasHostKey(o.samples.Key.Layout) && !o.shape.IsArray() &&
 		l.Kind == layout.Struct && l.Type != "" && l.Type != "struct" && l.Type == other.samples.Value.Layout.Type
 }
 

@@ -17,6 +17,7 @@ const (
 
 // These are the codes that only a rehearsal tells apart. A status has status.CodeAudit for them.
 const (
+	CodeHostKeys         status.Code = "host-keys"         // The keys identify objects of one host, such as inodes.
 	CodeMissingTimer     status.Code = "missing-timer"     // The values have a bpf_timer, and the option timer is not set.
 	CodeUnanswered       status.Code = "unanswered"        // A member does not report what its maps hold.
 	CodeUnnamedAllocator status.Code = "unnamed-allocator" // Programs allocate ports from a map that the option free does not name.

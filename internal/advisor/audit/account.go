@@ -140,7 +140,7 @@ func (s Setup) inspect(ctx context.Context, m unshared, inner []uint32, sessions
 	key, value := table.Layouts()
 	shape = table.Shape()
 	d, _ := s.Kernel.Describe(here)
-	if d.Frozen || shape.IsArray() || shape.IsPerCPU() || sample.HasTimer(value) || advisor.HostLocalMember(key) != "" || len(inner) > 0 && !option.CanBeInner(shape.Type) {
+	if d.Frozen || shape.IsArray() || shape.IsPerCPU() || sample.HasTimer(value) || sample.HasHostKey(key) || len(inner) > 0 && !option.CanBeInner(shape.Type) {
 		return shape, ""
 	}
 	if !sessions && table.Scan(ctx, func(_, _ []byte, n int) error {

@@ -335,3 +335,17 @@ func TestGuessNamesItsAnswer(t *testing.T) {
 		}
 	}
 }
+
+// TestInodeKeys checks that no host advises a field for the keys, not even one that lacks the types.
+func TestInodeKeys(t *testing.T) {
+	unknown := code.Use{Member: code.Member{Key: true, Bytes: 8}, Does: code.StoresUnknown}
+	number := layout.Layout{Kind: layout.Int, Bytes: 8}
+	here, there := newAgent(""), newAgent("")
+	here.flows.SetLayouts(layout.Layout{Kind: layout.Struct, Bytes: 8, Fields: []layout.Field{{Name: "inode", Layout: number}}}, number)
+	here.flows.SetUses(unknown)
+	there.flows.SetUses(unknown)
+	list := compareWith(t, here.onHost(3), there.onHost(7))
+	if len(list) != 1 || list[0].Code != finding.CodeHostKeys || list[0].Severity != finding.Suspect || strings.Contains(list[0].String(), "same") {
+		t.Errorf("%q", list.Lines())
+	}
+}

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/mapgossip/mapgossip/internal/advisor"
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/option"
@@ -95,7 +94,7 @@ func (s Setup) hasSessions(of unshared, replicated []uint32) bool {
 	refreshed := slices.ContainsFunc(of.uses, func(u code.Use) bool { return u.Does == code.StoresClock && u.InPlace })
 	copied := slices.ContainsFunc(of.uses, func(u code.Use) bool { return u.Does == code.Copies && slices.Contains(replicated, u.From.Map) })
 	counters := m.Shape().IsPerCPU() && sample.Does(of.uses, code.Adds)
-	return advisor.HostLocalMember(key) == "" && !sample.IsStatistics(of.title()) && (refreshed || sample.Does(of.uses, code.DeletesByTimer) || copied && !counters)
+	return !sample.HasHostKey(key) && !sample.IsStatistics(of.title()) && (refreshed || sample.Does(of.uses, code.DeletesByTimer) || copied && !counters)
 }
 
 // unnamedAllocators returns a finding for each queue or port counter that no option free names,

@@ -143,6 +143,10 @@ func (s Setup) weighAll(ctx context.Context, m Map, member string, theirs []stat
 			continue
 		}
 		fields, _ := schema.ParseFields(their.Settings[0])
+		// The other member may not know the types, and so offer a field for a key of one host.
+		if len(fields) == 1 && m.sampler.Samples().IsMoot(sample.Advised{Field: fields[0]}, m.FieldList) {
+			continue
+		}
 		// The protocol has no field for a guess: its Evidence ends in these words.
 		reason, isGuess := strings.CutSuffix(their.Evidence, unaccounted)
 		if len(fields) == 1 && isGuess {

@@ -105,7 +105,7 @@ func Suspects(w *Watched, fields []schema.Field) (missing []Advised) {
 	for _, f := range missing {
 		narrowed = append(narrowed, w.narrow(f, fields, missing)...)
 	}
-	return narrowed
+	return slices.DeleteFunc(narrowed, func(f Advised) bool { return w.IsMoot(f, fields) })
 }
 
 // narrow splits a suspicion about a long byte range into one for each number in the range, so that
