@@ -31,9 +31,9 @@ type unshared struct {
 
 	local  bool // local is true if the configuration declares the map local.
 	filled bool // filled is true if programs insert elements, which may then be sessions.
-	// risky is true if programs insert elements or may allocate ports from the map. Declaring such
-	// a map local could break connections, so the declaration counts only if the user marks it as
-	// confirmed.
+	// risky is true if programs insert elements, may allocate ports from the map, or ask it before a
+	// replicated list. Declaring such a map local could break connections, so the declaration counts
+	// only if the user marks it as confirmed.
 	risky  bool
 	share  string // share is the configuration line that replicates the map, or "" if that is impossible or unsafe.
 	before string // before is the step that the operator must take before the agent can open the map.
@@ -203,6 +203,7 @@ func (r *Result) account(ctx context.Context, in reach, replicated, allocators [
 	// one, an unreplicated map with sessions gets only a question, and does not count as harmful.
 	profiled := !slices.ContainsFunc(s.Maps, func(m Map) bool { return !m.HasBuiltInProfile() })
 	isOther := func(id uint32) bool { return !slices.Contains(known, id) }
+	gates := advisor.Gates(in.programs, uses)
 	for _, pm := range in.sorted() {
 		m := unshared{ProgramMap: pm, pins: pins()[pm.ID], uses: sample.UsesOf(uses, pm.ID)}
 		m.filled = m.hasElements() && !strings.HasSuffix(m.Type, "array") && sample.Inserts(m.uses)
@@ -219,7 +220,8 @@ func (r *Result) account(ctx context.Context, in reach, replicated, allocators [
 		if m.before != "" && allocates != "" && takesFree {
 			free = "if the map allocates ports or addresses, it needs the option free. For that, " + m.before
 		}
-		m.risky = m.filled || allocates != ""
+		gated := s.gated(m, gates)
+		m.risky = m.filled || allocates != "" || len(gated) > 0
 		m.needed = sessions || allocates != "" || share != "" && sample.Inserts(m.uses) && !sample.IsStatistics(m.title())
 		excluded := slices.ContainsFunc(m.pins, s.excludes)
 		m.local = s.Local.Confirms(m.Name, m.pins) || (excluded || s.Local.Has(m.Name, m.pins)) && !m.risky ||
@@ -232,6 +234,10 @@ func (r *Result) account(ctx context.Context, in reach, replicated, allocators [
 		case m.isOutputOrCode(), !code.Affects(uses, m.ID), advisor.IsScratch(shape, m.uses):
 		case m.local, m.selects:
 			r.others = append(r.others, m)
+		case len(gated) > 0:
+			for _, f := range gated {
+				r.add(f)
+			}
 		case m.risky && !m.filled:
 			r.add(m.question(free, "is not replicated, and %s", allocates))
 		case changesDecisions(m.uses):
@@ -245,7 +251,7 @@ func (r *Result) account(ctx context.Context, in reach, replicated, allocators [
 			}
 			r.add(f)
 		case !m.hasElements():
-			r.add(m.question("", "refers to objects of this host, or has no keys, so it cannot be compared with that of another host"))
+			r.add(m.question(s.slotsRemedy(m), "refers to objects of this host, or has no keys, so it cannot be compared with that of another host"))
 		default:
 			r.others = append(r.others, m)
 		}

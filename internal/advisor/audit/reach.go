@@ -18,6 +18,8 @@ import (
 // use them, of the programs that share a map with those programs, and of the programs before and
 // after a tail call.
 type reach struct {
+	programs []mapwatch.Program // programs are those that use the maps.
+
 	maps   map[uint32]mapwatch.ProgramMap
 	inner  map[uint32][]uint32 // inner has the IDs of the inner maps of each outer map.
 	hidden map[uint32]error    // hidden says why an outer map or a prog_array cannot be read. It covers all programs of the host.
@@ -70,6 +72,7 @@ func (s Setup) reachOf(programs []mapwatch.Program, from []uint32) reach {
 			}) {
 				return false
 			}
+			r.programs = append(r.programs, p)
 			for _, m := range p.Maps {
 				reached[m.ID] = true
 				r.maps[m.ID] = m
