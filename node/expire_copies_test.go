@@ -27,8 +27,10 @@ func newInnerMaps(t *testing.T, kind string, adjust func(*nodetest.Host)) *untim
 		nodetest.NewFieldHost(&h.Config, time.Hour, nil)
 		m := &h.Config.Maps[0]
 		m.Target, m.Fields, m.Expire, m.Refresh = "/outer/*", "value[0:8]: "+kind, untimedExpire, untimedRefresh
-		m.Inner = "same"
 		adjust(h)
+		if m.Target == "/outer/*" {
+			m.Inner = "same"
+		}
 		h.Up()
 		c.hosts = append(c.hosts, h)
 	}

@@ -130,7 +130,8 @@ func TestPatternConfig(t *testing.T) {
 		nodetest.BalancerDir + "*,exclude=/sys/fs/bpf/x":                                  "no pin of " + nodetest.BalancerDir + "* is there",
 		nodetest.BalancerDir + "flows,exclude=x":                                          "exclude is for patterns",
 		"lb=" + nodetest.BalancerDir + "f*":                                               "leave the name out",
-		"lb=" + nodetest.BalancerDir + "*":                                                "", // the maps in an outer map
+		"lb=" + nodetest.BalancerDir + "*,inner=same":                                     "", // the maps in an outer map
+		"lb=" + nodetest.BalancerDir + "*":                                                "needs the option inner or into",
 		"/sys/fs/bpf/*/flows":                                                             "only the last element",
 		"x=" + nodetest.BalancerDir + "[":                                                 "a [ needs a ]",
 	} {
