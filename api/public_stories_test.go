@@ -37,6 +37,7 @@ func publicStories() map[string]func(*stage) {
 		"targets":           markedTargets,
 		"clocks":            markedClocks,
 		"audit":             markedAudit,
+		"held map":          markedHold,
 		"undeclared fields": markedUndeclaredFields,
 	}
 }
@@ -52,7 +53,7 @@ func codesWithoutEntries() []string {
 		strings.Fields("conflict no-exchange path split"),
 		// These are fixed sentences about a map, with its name and at most a count or a duration.
 		strings.Fields("ambiguous-writes attaching capacity-limited elements-held forgotten-deletes late-scans"),
-		strings.Fields("renumbering-failed timer-ignored tombstones-dropped"),
+		strings.Fields("renumbering-failed timer-ignored tombstones-dropped unchecked"),
 	)
 }
 
@@ -390,6 +391,15 @@ func markedUndeclaredFields(s *stage) {
 }
 
 // The audit reads the elements of a map with a wrong field, and of a map that is not replicated.
+func markedHold(s *stage) {
+	a, b := s.pair()
+	s.write(a, 0, markCount)
+	s.up(a, b)
+	s.visitAfter(time.Minute)
+	a.Map.SetUses(nodetest.UseOf(0, code.StoresClock))
+	s.visitAfter(time.Minute)
+}
+
 func markedAudit(s *stage) {
 	h := s.host(mapwatch.Shape{KeyBytes: 8, ValueBytes: 16})
 	h.Config.Maps[0].Fields = "value[8:16]: time"

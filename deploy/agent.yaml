@@ -42,6 +42,8 @@ maps:
 #    free: /sys/fs/bpf/nat/ports=key.port    # the queue of free ports, and the port in an element
 #  - target: /sys/fs/bpf/nat/translations
 #    only: value.address=192.0.2.0/28    # the other elements are each host's own. Default: all are shared
+#  - target: name:cpu_flows/*
+#    inner: same         # all inner maps become one. If they differ, give each an item of its own instead
 #  - target: name:qer_map
 #    name: qer_map
 #    profile: eupf       # the fields and options of a known program: 'mapgossip profiles' lists them

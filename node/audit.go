@@ -48,15 +48,20 @@ func (au *auditor) Subscribe(on *feature.Hooks) {
 		}
 		return nil
 	})
-	on.Reloaded.Add(func(ctx context.Context) {
-		if au.unshared.Swap(new(status.Findings)) != nil { // The new configuration may replicate a map that the audit has named.
-			ctx = context.WithoutCancel(ctx)
-			au.loop.Go(func() {
-				ctx, cancel := au.loop.WithTimeout(ctx, time.Minute)
-				defer cancel()
-				au.auditUnshared(ctx)
-			})
-		}
+	on.Reloaded.Add(au.repeat)
+}
+
+// repeat audits again in the background, because a reload or a new program may end the findings, or
+// add some. It does nothing before the first audit.
+func (au *auditor) repeat(ctx context.Context) {
+	if au.unshared.Swap(new(status.Findings)) == nil {
+		return
+	}
+	ctx = context.WithoutCancel(ctx)
+	au.loop.Go(func() {
+		ctx, cancel := au.loop.WithTimeout(ctx, time.Minute)
+		defer cancel()
+		au.auditUnshared(ctx)
 	})
 }
 

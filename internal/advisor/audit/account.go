@@ -230,7 +230,11 @@ func (r *Result) account(ctx context.Context, in reach, replicated, allocators [
 		switch {
 		case !isOther(m.ID), len(inner) > 0 && !slices.ContainsFunc(inner, isOther):
 		case m.Type == "prog_array" && in.hidden[m.ID] != nil && !m.local && r.ReadCode:
-			r.add(m.question("", "leads to programs that are not known: %v", in.hidden[m.ID]))
+			f := m.question("", "leads to programs that are not known: %v", in.hidden[m.ID])
+			if errors.Is(in.hidden[m.ID], mapwatch.ErrPermission) { // An agent drops that privilege on purpose.
+				f.Code = finding.CodeUnreadable
+			}
+			r.add(f)
 		case m.isOutputOrCode(), !code.Affects(uses, m.ID), advisor.IsScratch(shape, m.uses):
 		case m.local, m.selects:
 			r.others = append(r.others, m)

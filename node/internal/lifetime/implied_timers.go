@@ -50,16 +50,17 @@ func newImpliedTimers(host feature.Host, kernel mapwatch.Kernel, a *activity) *i
 }
 
 func (f *impliedTimers) Subscribe(on *feature.Hooks) {
-	bound := func(m *feature.Map) { f.update(context.Background(), m, f.host.Now()) }
+	// The binder has had the programs of a new kernel map analyzed, so that read does not block.
+	bound := func(m *feature.Map) { f.update(m, f.host.Now(), f.readPrograms) }
 	on.Added.Add(bound)
 	on.Rebound.Add(bound)
-	on.Maintain.Add(f.update)
+	on.Maintain.Add(func(_ context.Context, m *feature.Map, now int64) { f.update(m, now, f.startRead) })
 	on.Removed.Add(func(m *feature.Map) { delete(f.maps, m) })
 }
 
 // update decides whether the agent manages the timers of m, and sets how long an element may be
-// idle before its timer deletes it.
-func (f *impliedTimers) update(ctx context.Context, m *feature.Map, now int64) {
+// idle before its timer deletes it. It calls read if the programs are due to be read.
+func (f *impliedTimers) update(m *feature.Map, now int64, read func(*feature.Map, *timerEvidence)) {
 	fields := m.Translation()
 	if !fields.MayImplyTimers() {
 		return
@@ -75,7 +76,9 @@ func (f *impliedTimers) update(ctx context.Context, m *feature.Map, now int64) {
 	}
 	undecided := !e.deletes && !e.hidden
 	if idle > 0 && undecided && now >= e.retryAt {
-		f.readPrograms(ctx, m, e, now)
+		e.pause = min(max(2*e.pause, feature.Tick), maxProgramRetry)
+		e.retryAt = now + int64(e.pause)
+		read(m, e)
 	}
 	if !e.deletes || idle == fields.TimerIdle() {
 		return
@@ -87,16 +90,34 @@ func (f *impliedTimers) update(ctx context.Context, m *feature.Map, now int64) {
 }
 
 // readPrograms finds out whether the timers of m delete their elements. It can block for a second
-// for each program that it has not read before.
-func (f *impliedTimers) readPrograms(ctx context.Context, m *feature.Map, e *timerEvidence, now int64) {
+// for each program that the kernel has not analyzed before.
+func (f *impliedTimers) readPrograms(m *feature.Map, e *timerEvidence) {
 	id := m.Kernel.IDs()[0]
-	uses, err := f.kernel.Uses(ctx, []uint32{id})
+	uses, err := f.kernel.Uses(context.Background(), []uint32{id})
+	f.note(m, e, sample.UsesOf(uses, id), err)
+}
+
+// startRead is readPrograms beside the event loop. The next update applies the result.
+func (f *impliedTimers) startRead(m *feature.Map, e *timerEvidence) {
+	id := m.Kernel.IDs()[0]
+	f.host.Loop.Go(func() {
+		ctx, cancel := f.host.Loop.WithTimeout(context.Background(), time.Minute)
+		defer cancel()
+		uses, err := f.kernel.Uses(ctx, []uint32{id})
+		_ = f.host.Loop.Call(ctx, func() { // A later update reads again.
+			if f.maps[m] == e {
+				f.note(m, e, sample.UsesOf(uses, id), err)
+			}
+		})
+	})
+}
+
+// note records the result of a read of the programs.
+func (f *impliedTimers) note(m *feature.Map, e *timerEvidence, uses []code.Use, err error) {
 	if errors.Is(err, mapwatch.ErrPermission) || errors.Is(err, mapwatch.ErrUnsupported) {
 		f.leaveAlone(m, e, err)
 	}
-	e.deletes = sample.Does(sample.UsesOf(uses, id), code.DeletesByTimer)
-	e.pause = min(max(2*e.pause, feature.Tick), maxProgramRetry)
-	e.retryAt = now + int64(e.pause)
+	e.deletes = e.deletes || sample.Does(uses, code.DeletesByTimer)
 }
 
 func (f *impliedTimers) leaveAlone(m *feature.Map, e *timerEvidence, why error) {
