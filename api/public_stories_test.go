@@ -38,6 +38,7 @@ func publicStories() map[string]func(*stage) {
 		"clocks":            markedClocks,
 		"audit":             markedAudit,
 		"held map":          markedHold,
+		"tokens":            markedTokens,
 		"undeclared fields": markedUndeclaredFields,
 	}
 }
@@ -391,6 +392,16 @@ func markedUndeclaredFields(s *stage) {
 }
 
 // The audit reads the elements of a map with a wrong field, and of a map that is not replicated.
+func markedTokens(s *stage) {
+	h := s.host(mapwatch.Shape{KeyBytes: 8, ValueBytes: 8})
+	number := layout.Layout{Kind: layout.Int, Bytes: 8}
+	h.Map.SetLayouts(number, layout.Layout{Kind: layout.Struct, Bytes: 8, Fields: []layout.Field{{Name: "tokens", Layout: number}}})
+	h.Map.SetUses(nodetest.UseOf(0, code.Reads), code.Use{Member: code.Member{Bytes: 8}, Does: code.StoresOther, InPlace: true})
+	s.must(h.Map.Write(wideMark(0), wideMark(1), 0))
+	s.up(h)
+	s.visitAfter(10 * time.Minute)
+}
+
 func markedHold(s *stage) {
 	a, b := s.pair()
 	s.write(a, 0, markCount)
