@@ -393,11 +393,11 @@ func markedUndeclaredFields(s *stage) {
 
 // The audit reads the elements of a map with a wrong field, and of a map that is not replicated.
 func markedTokens(s *stage) {
-	h := s.host(mapwatch.Shape{KeyBytes: 8, ValueBytes: 8})
+	h := s.host(mapwatch.Shape{KeyBytes: 4, ValueBytes: 8})
 	number := layout.Layout{Kind: layout.Int, Bytes: 8}
-	h.Map.SetLayouts(number, layout.Layout{Kind: layout.Struct, Bytes: 8, Fields: []layout.Field{{Name: "tokens", Layout: number}}})
+	h.Map.SetLayouts(layout.Layout{Kind: layout.Int, Bytes: 4}, layout.Layout{Kind: layout.Struct, Bytes: 8, Fields: []layout.Field{{Name: "tokens", Layout: number}}})
 	h.Map.SetUses(nodetest.UseOf(0, code.Reads), code.Use{Member: code.Member{Bytes: 8}, Does: code.StoresOther, InPlace: true})
-	s.must(h.Map.Write(wideMark(0), wideMark(1), 0))
+	s.must(h.Map.Write(wideMark(0)[:4], wideMark(1), 0))
 	s.up(h)
 	s.visitAfter(10 * time.Minute)
 }
