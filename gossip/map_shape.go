@@ -5,6 +5,8 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"github.com/mapgossip/mapgossip/crdt"
 )
 
 // When a program's new release has another layout, hosts get it one after the other. So
@@ -111,6 +113,37 @@ func (c *Cluster) OtherSide(mapName string) (nodes []string) {
 	}
 	slices.Sort(nodes)
 	return slices.Compact(nodes)
+}
+
+// OlderSide is the answer of Cluster.OlderSide. Of several answers, the greatest holds.
+type OlderSide int
+
+// These are the values of an OlderSide.
+const (
+	OlderSideNone    OlderSide = iota
+	OlderSideUnknown           // A member with another layout has not reported its digest yet.
+	OlderSideFound
+)
+
+// OlderSide says whether a living member with another layout of a map has entries in a store that
+// began before origin, which is a crdt.Report.Origin.
+func (c *Cluster) OlderSide(mapName string, origin int64) (side OlderSide) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	ours := c.maps.find(mapName)
+	if ours == nil {
+		return OlderSideNone
+	}
+	for _, r := range c.members.byName {
+		switch theirs, has := r.report.maps[mapName]; {
+		case !has || r.peer == nil || !ours.differs(theirs.Map):
+		case !theirs.Known:
+			side = OlderSideUnknown
+		case theirs.Digest != crdt.Digest{} && theirs.Progress.Origin < origin:
+			return OlderSideFound
+		}
+	}
+	return side
 }
 
 // anyDiffersLocked reports whether a living member has another layout of a map. It formats no text.

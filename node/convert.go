@@ -2,13 +2,14 @@ package node
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/internal/convert"
-	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/inspect"
 	"github.com/mapgossip/mapgossip/internal/private"
 	"github.com/mapgossip/mapgossip/internal/schema"
@@ -16,7 +17,7 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// With the option convert, the hosts of two layouts are the two sides of a partition, and a host
+// The hosts of two layouts are the two sides of a partition, and a host
 // whose map gets another layout changes sides. Its store is restored as after a reboot, with the
 // versions, the tombstones and the crdt.Progress. Only the values are rewritten. convert_sides.go
 // has what both sides do meanwhile.
@@ -31,7 +32,6 @@ const convertSlots = 4096
 // converter gives a new binding the entries of its former layout. After New, only the event loop uses it.
 type converter struct {
 	log      *slog.Logger
-	board    *finding.Board
 	clock    *clocks
 	hlc      *crdt.Clock
 	self     string
@@ -46,8 +46,7 @@ type conversion struct {
 	inPlace   bool       // The kernel map stays, see beginInPlace.
 	transfers []transfer // The first transfer is under way.
 
-	value []byte // Each step reuses these buffers.
-	slots []crdt.Slot
+	value []byte // Each step reuses this buffer.
 }
 
 // transfer converts one store: that of the entries, or that of the counts.
@@ -71,7 +70,9 @@ func (cv *converter) begin(b *binding, f *formerMap, same bool) bool {
 	}
 	plan, err := planFor(b, f)
 	if err != nil {
-		cv.refuse(b, f, err)
+		if !f.fits(b) { // Otherwise the members have the entries, and formerMaps.recallEntries their versions.
+			cv.refuse(b, f, err)
+		}
 		return false
 	}
 	value := func(dst, old []byte) []byte {
@@ -96,11 +97,11 @@ func (cv *converter) begin(b *binding, f *formerMap, same bool) bool {
 // formerMaps.inheritCounts takes care of the counts.
 func (cv *converter) beginInPlace(b *binding, f *formerMap) bool {
 	hasNewest := f.matchesKernel || f.Unfilled // Otherwise programs may have changed the map unseen.
-	if !hasNewest || f.Conversion.Types == "" {
+	if !hasNewest || !b.sides.convertible || f.Conversion.Types == "" {
 		return false
 	}
 	if !slices.Equal(schema.Describe(*f.Fields).Translated, schema.Describe(b.fields).Translated) {
-		reportDropped(cv.board, b.Name, "the map has other translated fields, so its entries are not converted: the elements of the kernel map stay, and count as older than all writes", "")
+		cv.log.Warn("the map has other translated fields, so its entries are not converted: the elements of the kernel map stay, and count as older than all writes", "map", b.Name)
 		return false
 	}
 	unchanged := func(dst, old []byte) []byte { return append(dst, old...) }
@@ -132,14 +133,32 @@ func (b *binding) unwritten() map[crdt.Slot]reconcile.Standing {
 	return standings
 }
 
+func (b *binding) layout() convert.Layout {
+	return convert.Layout{MapType: b.Shape.Type, Types: b.sides.types, Fields: b.fields, KeyBytes: b.Shape.KeyBytes, ValueBytes: b.Shape.ValueBytes}
+}
+
+func (f *formerMap) layout() convert.Layout {
+	return convert.Layout{MapType: f.Conversion.MapType, Types: f.Conversion.Types, Fields: f.fields(), KeyBytes: f.KeyBytes, ValueBytes: f.ValueBytes}
+}
+
+// holdsGlobals reports whether m is a data section. Only that has a type for its value and none for
+// its key. Its variables may lack a name of their own, and a conversion would take those for padding.
+func holdsGlobals(m hostmap.Map) bool {
+	key, value := m.Layouts()
+	return !key.Known() && (m.Shape().IsArray() && value.Known() || m.Shape().NamedLikeGlobals())
+}
+
 // planFor returns the plan from f to b, or a clause that says why not all entries can be converted.
 func planFor(b *binding, f *formerMap) (*convert.Plan, error) {
-	to := convert.Layout{MapType: b.Shape.Type, Types: b.sides.types, Fields: b.fields, KeyBytes: b.Shape.KeyBytes, ValueBytes: b.Shape.ValueBytes}
-	from := convert.Layout{Types: f.Conversion.Types, MapType: f.Conversion.MapType, KeyBytes: f.KeyBytes, ValueBytes: f.ValueBytes}
-	if f.Fields != nil {
-		from.Fields = *f.Fields
+	switch {
+	case b.sides.hasConnections:
+		return nil, errors.New("it is a table of connections")
+	case !b.sides.convertible:
+		return nil, errors.New("it stands for several kernel maps")
+	case holdsGlobals(b.Kernel):
+		return nil, errors.New("it holds global variables")
 	}
-	plan, err := convert.Compile(from, to)
+	plan, err := convert.Compile(f.layout(), b.layout())
 	if err != nil || !plan.MayFail() {
 		return plan, err
 	}
@@ -155,21 +174,6 @@ func planFor(b *binding, f *formerMap) (*convert.Plan, error) {
 		}
 	}
 	return plan, nil
-}
-
-// refuse leaves b empty, as it would be without the option, and unfit if entries are missing therefore.
-func (cv *converter) refuse(b *binding, f *formerMap, why error) {
-	cv.log.Warn("map has another layout, and its entries cannot be converted: it starts without them", "map", b.Name, "why", private.Reveal(why), "remedy", b.refusalRemedy())
-	entries, _ := f.store.Len()
-	if f.Counts != nil {
-		shares, _ := f.Counts.store.Len()
-		entries += shares
-	}
-	if entries > 0 {
-		b.sides.Incomplete = true
-		b.sides.Refusal = private.Reveal(why)
-		b.sides.PublicRefusal = why.Error()
-	}
 }
 
 // step converts and saves some entries of b, and reports whether all are done.
@@ -192,17 +196,22 @@ func (cv *converter) step(b *binding) (done bool) {
 			t.highest = e.Version.Time
 		}
 	}
-	c.slots = c.slots[:0]
-	for slot := firstNew; slot < state.Store.Slots(); slot++ {
-		c.slots = append(c.slots, slot)
-	}
-	cv.save(t.to, c.slots)
+	cv.saveFrom(t.to, firstNew)
 	if t.next < t.from.store.Slots() {
 		return false
 	}
 	cv.endTransfer(b, t)
 	c.transfers = c.transfers[1:]
 	return len(c.transfers) == 0
+}
+
+// saveFrom saves the entries of b in this slot and in all later ones.
+func (cv *converter) saveFrom(b *binding, first crdt.Slot) {
+	slots := make([]crdt.Slot, 0, b.State.Store.Slots()-first)
+	for slot := first; slot < b.State.Store.Slots(); slot++ {
+		slots = append(slots, slot)
+	}
+	cv.save(b, slots)
 }
 
 // endTransfer gives a store that has all its entries the Progress that describes them.
@@ -252,7 +261,6 @@ func (bd *binder) convertLate(ctx context.Context, b *binding) {
 	b.next = b.Kernel
 	b.Kernel = nil
 	b.Stage = feature.Waiting
-	b.State.Unbind()
 	ctx = context.WithoutCancel(ctx) // The end of the event loop ends the work.
 	bd.loop.Go(func() {
 		for done := false; !done; {
@@ -288,6 +296,8 @@ func (bd *binder) endConversion(ctx context.Context, b *binding) {
 	if b.Stage == feature.Leaving { // forget takes the kernel map, and the former map stays.
 		return
 	}
+	// A store that is restored while it is unbound would assume that the map to come has its entries.
+	b.State.Unbind()
 	bd.converter.end(b)
 	bd.disk.writeMeta()
 	m := b.next

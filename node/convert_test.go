@@ -3,7 +3,6 @@ package node_test
 import (
 	"bytes"
 	"encoding/binary"
-	"errors"
 	"log/slog"
 	"maps"
 	"slices"
@@ -13,12 +12,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node"
-	"github.com/mapgossip/mapgossip/node/status"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
@@ -28,7 +25,7 @@ const (
 	grownStruct = "hits port tenant"
 )
 
-// convertingHost is a host with the option convert, whose loader can pin a map of another struct.
+// convertingHost is a host whose loader can pin a map of another struct.
 type convertingHost struct {
 	*nodetest.Host
 	t       *testing.T
@@ -65,7 +62,6 @@ func (h *convertingHost) killAt(message string, cause func()) {
 // prepareConverting returns a host whose agent does not run yet.
 func prepareConverting(r *nodetest.Rig, i int, members string, changes ...func(*node.Config)) *convertingHost {
 	h := &convertingHost{Host: r.PrepareHost(i), t: r.T}
-	h.Config.Maps[0].Convert = "on"
 	h.Config.Logger = slog.New(slog.NewTextHandler(h, nil))
 	for _, change := range changes {
 		change(&h.Config)
@@ -266,144 +262,6 @@ func TestConvertOtherFields(t *testing.T) {
 	}
 }
 
-// TestConvertRefusal checks that a host converts all entries or none, and stays unfit until a load.
-func TestConvertRefusal(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		hosts := startConverting(t, 1, 2)
-		a, b := hosts[0], hosts[1]
-		a.setTenant(1, 7)
-		a.setTenant(2, 1<<32)
-		nodetest.Pass(noticed)
-		narrow := layout.Layout{Kind: layout.Struct, Bytes: 4, Fields: []layout.Field{{Name: "tenant", Layout: layout.Layout{Kind: layout.Int, Bytes: 4}}}}
-		const why = "value.tenant is a number which does not fit"
-		a.pinType(narrow)
-		nodetest.Pass(noticed)
-		if a.Map.Len() != 0 {
-			t.Errorf("%d entries were converted", a.Map.Len())
-		}
-		nodetest.WantVerdicts(t, a.Host, status.Unhealthy|status.NotReady|status.Unfit|status.OutOfSync, "'mapgossip load flows FILE'")
-		wrote(t, "added=1")(a.Put(t.Context(), "flows", "3", "tenant=3"))
-		a.Down(true)
-		a.Up()
-		nodetest.Pass(3 * a.Config.TombstoneMinAge)
-		nodetest.WantFit(t, a.Host, why)
-		wantColumn(t, "tenant", map[int]uint64{1: 7, 2: 1 << 32}, b)
-
-		// A load on one host ends the refusal on all.
-		b.pinType(narrow)
-		nodetest.Pass(3 * a.Config.TombstoneMinAge)
-		for _, h := range hosts {
-			nodetest.WantFit(t, h.Host, why)
-		}
-		wrote(t, "added=1")(a.Load(t.Context(), "flows", strings.NewReader("1\n"), node.LoadOptions{Value: "tenant=7"}))
-		awaitGreen(t, hosts)
-		nodetest.WantFit(t, b.Host, "")
-	})
-}
-
-// TestConvertRemedy checks that the advice after a refusal loses no member and no sum.
-func TestConvertRemedy(t *testing.T) {
-	for fields, command := range map[string]string{
-		"":                             "'mapgossip load flows FILE'",
-		"value.hits: count":            "'mapgossip load flows FILE --counters'",
-		"value.hits: count since from": "'mapgossip load flows FILE'",
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			h := prepareConverting(nodetest.New(t, 1, nodetest.LAN), 0, "tenant hits from", declares(fields))
-			h.Up()
-			nodetest.Pass(noticed)
-			h.setTenant(1, 7)
-			nodetest.Pass(noticed)
-			h.upgrade("customer hits from port")
-			nodetest.WantFit(t, h.Host, "if a struct member was renamed, first rename it in that file")
-			nodetest.WantFit(t, h.Host, command)
-		})
-	}
-}
-
-// TestConvertRefusesGlobals checks that the refusal of a data section does not blame missing types.
-func TestConvertRefusesGlobals(t *testing.T) {
-	for name, value := range map[string]layout.Layout{"variables": wideStruct("hits"), "lb.bss": {}} {
-		synctest.Test(t, func(t *testing.T) {
-			shape := mapwatch.Shape{Name: name, Type: mapwatch.TypeArray, KeyBytes: 4, ValueBytes: 8, MaxEntries: 1}
-			c, kernel, m := nodetest.New(t, 1, nodetest.LAN).Prepare(0, shape)
-			defer kernel.Close()
-			defer c.Transport.Shutdown()
-			m.SetLayouts(layout.Layout{}, value)
-			c.Maps[0].Convert = "on"
-			if _, err := node.New(c); !errors.Is(err, node.ErrConfig) || !strings.Contains(err.Error(), "not for global variables") {
-				t.Errorf("%s: got %v, want a refusal of global variables", name, err)
-			}
-		})
-	}
-}
-
-// TestConvertNeedsEarlierOption checks that the option does not convert what no hold has protected.
-func TestConvertNeedsEarlierOption(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		set := func(value string) func(*node.Config) { return func(c *node.Config) { c.Maps[0].Convert = value } }
-		h := startConverting(t, 1, 1, set(""))[0]
-		h.setTenant(1, 7)
-		nodetest.Pass(noticed)
-		h.Down(false)
-		h.pin(grownStruct)
-		set("on")(&h.Config)
-		h.Up()
-		nodetest.Pass(noticed)
-		nodetest.WantFit(t, h.Host, "the option was not on before the change")
-
-		h.Reconfigure(t, set("off"))
-		nodetest.WantFit(t, h.Host, "")
-		h.setTenant(2, 8)
-		h.Reconfigure(t, set("on"))
-		h.upgrade(oldStruct)
-		nodetest.WantFit(t, h.Host, "")
-		wantColumn(t, "tenant", map[int]uint64{2: 8}, h)
-	})
-}
-
-// TestConvertNewHostWaits checks that new hosts are never fit with an empty map.
-func TestConvertNewHostWaits(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		old := startConverting(t, 1, 1)[0]
-		old.setTenant(1, 7)
-		hosts := []*convertingHost{old}
-		watch := func(d time.Duration) {
-			t.Helper()
-			for began := time.Now(); time.Since(began) < d; nodetest.Pass(50 * time.Millisecond) {
-				for _, h := range hosts {
-					s, err := h.Status(t.Context())
-					if fit, _ := finding.DemandFor([]string{"flows"}).MetBy(s); err != nil || (fit && h.column("tenant")[1] != 7) {
-						t.Fatalf("%s is fit without the entry (%v)", h.Config.Node, err)
-					}
-				}
-			}
-		}
-		for i := 1; i <= 2; i++ {
-			hosts = append(hosts, prepareConverting(old.Rig, i, grownStruct))
-			hosts[i].Up()
-			watch(noticed)
-		}
-		hosts[1].Down(true)
-		hosts[1].Up()
-		watch(noticed)
-		nodetest.WantFit(t, hosts[1].Host, "only members with another layout have its entries")
-		nodetest.WantFit(t, old.Host, "")
-
-		// A new host with the old layout is filled as ever.
-		hosts = append(hosts, prepareConverting(old.Rig, 3, oldStruct))
-		hosts[3].Up()
-		watch(noticed)
-		nodetest.WantFit(t, hosts[3].Host, "")
-
-		old.pin(grownStruct)
-		watch(2 * noticed)
-		for _, h := range hosts {
-			nodetest.WantFit(t, h.Host, "")
-		}
-	})
-}
-
 // TestConvertAdvancesWatermark checks that the old side knows that it has the last write of a host
 // that has left it. Otherwise that write would outlive its delete once tombstones are too many to hold.
 func TestConvertAdvancesWatermark(t *testing.T) {
@@ -420,26 +278,6 @@ func TestConvertAdvancesWatermark(t *testing.T) {
 	})
 }
 
-func TestConvertRefusedConfigurations(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c, kernel, _ := nodetest.New(t, 1, nodetest.LAN).Prepare(0, mapwatch.Shape{})
-		defer kernel.Close()
-		defer c.Transport.Shutdown()
-		for want, options := range map[string]node.MapOptions{
-			"needs the types (BTF)":   {Convert: "on"},
-			"has idle-timeout":        {Convert: "on", IdleTimeout: time.Hour},
-			"has apply=takeover":      {Convert: "on", Apply: node.ApplyTakeover},
-			"is for a single map":     {Convert: "on", Into: "/sys/fs/bpf/other"},
-			`convert "yes": want off`: {Convert: "yes"},
-		} {
-			c.Maps[0].MapOptions = options
-			if _, err := node.New(c); !errors.Is(err, node.ErrConfig) || !strings.Contains(err.Error(), want) {
-				t.Errorf("got %v, want %q", err, want)
-			}
-		}
-	})
-}
-
 // TestConvertWarnsOfWrites checks that a write during a roll-out need not be made on both sides.
 func TestConvertWarnsOfWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -452,4 +290,41 @@ func TestConvertWarnsOfWrites(t *testing.T) {
 			}
 		}
 	})
+}
+
+// A host that only sends never has the others' entries, so their absence from a new map is no delete.
+func TestSenderDeletesNothingWithNewMap(t *testing.T) {
+	for name, change := range map[string]func(h *convertingHost, members string){
+		"while the agent runs": func(h *convertingHost, members string) { h.pin(members) },
+		"before the agent": func(h *convertingHost, members string) {
+			h.Down(false)
+			h.reboot(members)
+			h.Up()
+		},
+		"after the agent": func(h *convertingHost, members string) {
+			h.Down(false)
+			h.reboot(members)
+			h.Kernel.Unpin(nodetest.Pin)
+			h.Up()
+			nodetest.Pass(noticed)
+			h.pin(members)
+		},
+	} {
+		for _, members := range []string{oldStruct, grownStruct} {
+			t.Run(name+"/"+members, func(t *testing.T) {
+				nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
+					hosts := startConverting(t, 1, 2, mode)
+					other, sender := hosts[0], hosts[1]
+					sender.Reconfigure(t, func(c *node.Config) { c.Maps[0].Direction = node.DirectionSend })
+					other.setTenant(1, 7)
+					sender.setTenant(2, 8)
+					nodetest.Pass(2 * noticed)
+					other.upgrade(members)
+					change(sender, members)
+					nodetest.Pass(6 * noticed)
+					wantColumn(t, "tenant", map[int]uint64{1: 7, 2: 8}, other)
+				})
+			})
+		}
+	}
 }

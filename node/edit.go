@@ -114,8 +114,8 @@ func (n *Node) Load(ctx context.Context, mapName string, file io.Reader, o LoadO
 	if !o.DryRun && (refused || err == nil) {
 		_ = n.maps.withMap(ctx, mapName, func(b *binding) error { // The map may be gone by now.
 			n.lists.noteLoad(&b.Map, n.clock.time(), refused)
-			if !refused && b.sides.Incomplete && b.Stage == feature.Live {
-				b.setComplete()
+			hasFilled := !refused && !o.Delete && b.Stage == feature.Live
+			if hasFilled && b.noteLoad() {
 				n.disk.writeMeta()
 			}
 			return nil
@@ -136,7 +136,7 @@ func (n *Node) noteWrite(ctx context.Context, r WriteReport, err error) (WriteRe
 	if others := n.cluster.OtherSide(r.Map); len(others) > 0 {
 		converts := false
 		_ = n.maps.withMap(ctx, r.Map, func(b *binding) error { // After an error, the stricter advice is given.
-			converts = b.converts()
+			converts = b.sides.convertible && b.sides.types != ""
 			return nil
 		})
 		r.Warnings = strings.TrimPrefix(r.Warnings+"\n"+finding.LayoutWarning(r.Map, others, converts), "\n")

@@ -77,7 +77,7 @@ func (h *health) survey(_ context.Context, m *feature.Map, now int64) {
 
 // fault returns why the agent cannot serve a map as it is configured, or nil.
 func (h *health) fault(b *binding) error {
-	if err := cmp.Or(b.gone, b.refusal, b.unconverted()); err != nil {
+	if err := cmp.Or(b.gone, b.refusal); err != nil {
 		return err
 	}
 	if err := h.capture.fault(); err != nil && b.Kernel != nil {

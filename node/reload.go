@@ -12,6 +12,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/parsecache"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
+	"github.com/mapgossip/mapgossip/node/internal/lifetime"
 )
 
 // After dropTimeout, a map that is dropped is no longer handed over to other members.
@@ -177,7 +178,7 @@ func (bd *binder) checkTargets(maps option.Set) (kept map[uint32]string, err err
 			for _, id := range b.Kernel.IDs() {
 				kept[id] = b.Name
 			}
-			if err := checkTypes(c, b.Kernel); err != nil {
+			if _, err := lifetime.Compile(c, b.Kernel); err != nil {
 				faults = append(faults, fmt.Errorf("map %s: %w", c.Name, err))
 			}
 		}
@@ -188,7 +189,8 @@ func (bd *binder) checkTargets(maps option.Set) (kept map[uint32]string, err err
 	for _, c := range changed {
 		m, err := bd.opener.Open(c)
 		if err == nil {
-			err = errors.Join(checkTypes(c, m), bd.opener.Fits(c, m.Shape(), maps))
+			_, err = lifetime.Compile(c, m)
+			err = errors.Join(err, bd.opener.Fits(c, m.Shape(), maps))
 			for _, id := range m.IDs() {
 				if kept[id] != "" {
 					err = oneKernelMap(kept[id], c.Name, id)
@@ -256,7 +258,7 @@ func (bd *binder) reconfigure(ctx context.Context, b *binding, c option.Parsed) 
 		bd.disk.writeMeta()
 	}
 	b.Parsed = c
-	b.noteTypes()
+	b.describeSides(bd.maps.configured)
 	clear(bd.maps.families)
 	bd.on.SelectKeys(&b.Map)
 	bd.assignRole(b)

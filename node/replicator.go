@@ -41,7 +41,8 @@ type replicator struct {
 		silent() bool
 		modeOf(*binding) (mapwatch.Mode, mapwatch.Reason)
 	}
-	disk interface {
+	dumper *dumper
+	disk   interface {
 		metaWriter
 		save(*binding, []crdt.Slot)
 		endApply()
@@ -434,4 +435,5 @@ func (rp *replicator) housekeep(ctx context.Context) {
 	}
 	rp.binder.reportLacking()
 	rp.disk.maintain(ctx)
+	rp.dumper.maintain(ctx)
 }

@@ -19,8 +19,8 @@ import (
 // kernel map, for a network interface, or for this host's clock to reach their timestamps. All
 // hosts tend to have these problems together, and no restart fixes them.
 //
-// A roll-out also waits while a map is held back, and while the configuration has dropped a map of
-// the earlier run and has a new target that no member has found.
+// A roll-out also waits while a map is held back or lacks the entries of another layout, and while
+// the configuration has dropped a map of the earlier run and has a new target that no member has found.
 func (n *Node) ReadyForRollout(ctx context.Context) (bool, []string) {
 	return finding.Of(n.facts(ctx)).Verdict(status.BlocksRollout)
 }

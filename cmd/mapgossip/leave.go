@@ -7,6 +7,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/spf13/pflag"
+
 	"github.com/mapgossip/mapgossip/api"
 )
 
@@ -16,14 +18,21 @@ const endPoll = 50 * time.Millisecond
 var errStillAnswers = errors.New("it still answers")
 
 func leaveCommand() command {
-	return command{name: "leave", run: runLeave, flags: clientFlags}
+	return command{name: "leave", run: runLeave, flags: func(flags *pflag.FlagSet) {
+		clientFlags(flags)
+		flags.Bool("force", false, "")
+	}}
 }
 
 // runLeave makes the agent leave the cluster in order, and end.
 func runLeave(ctx context.Context, c *call) error {
 	// An agent that cannot give its status may still be able to leave. Its start is then unknown.
 	before, _ := c.agent.Status(ctx)
-	a, err := c.agent.Leave(ctx)
+	leave := c.agent.Leave
+	if c.Text("force") == "true" {
+		leave = c.agent.ForceLeave
+	}
+	a, err := leave(ctx)
 	if err == nil {
 		err = awaitEnd(ctx, a.From, before.Value.Started)
 	}

@@ -44,8 +44,7 @@ func Compile(from, to Layout) (*Plan, error) {
 		return nil, fmt.Errorf("the map was of type %s, and is of type %s now", from.MapType, to.MapType)
 	}
 	// Other keys could collide, and the prefixes of a trie would shift.
-	key, err := pairTypes("key", &was.Key, &is.Key)
-	if err != nil || !key.isIdentity() || from.KeyBytes != to.KeyBytes {
+	if !SameKey(from, to) {
 		return nil, errors.New("the key has changed")
 	}
 	value, err := pairTypes("value", &was.Value, &is.Value)

@@ -25,12 +25,29 @@ func Types(key, value layout.Layout) string {
 	return string(text)
 }
 
+// Layouts returns the types in a text of Types. They are unknown if the text has none.
+func Layouts(text string) (key, value layout.Layout) {
+	t, _ := parseTypes(text)
+	return t.Key, t.Value
+}
+
+// SameKey reports whether the types prove that the keys of two layouts mean the same.
+func SameKey(from, to Layout) bool {
+	was, _ := Layouts(from.Types)
+	is, _ := Layouts(to.Types)
+	if !was.Known() || !is.Known() || from.KeyBytes != to.KeyBytes {
+		return false
+	}
+	key, err := pairTypes("key", &was, &is)
+	return err == nil && key.isIdentity()
+}
+
 // parseTypes is the reverse of Types. Each part of the result lies within the type around it.
 func parseTypes(text string) (types, error) {
 	var t types
 	err := json.Unmarshal([]byte(text), &t)
 	if err != nil || !isSound(&t.Key, maxBytes) || !isSound(&t.Value, maxBytes) {
-		return types{}, errors.New("the types (BTF) of one layout are unknown, or the option was not on before the change")
+		return types{}, errors.New("the types (BTF) of one layout are unknown")
 	}
 	return t, nil
 }

@@ -124,6 +124,7 @@ var codeTraits = map[status.Code]trait{
 	status.CodeSplit:           quiet,
 	status.CodeStaleMap:        quiet,
 	status.CodeStateDir:        quiet,
+	status.CodeUnconverted:     plain,
 	status.CodeUndoneDeletes:   plain,
 	status.CodeUnencrypted:     harmless | quiet | minor,
 	status.CodeUnfit:           quiet,

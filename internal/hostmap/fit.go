@@ -35,28 +35,8 @@ func (o *Opener) Fits(c option.Parsed, shape mapwatch.Shape, configured option.S
 	if err := (keytext.Declaration{Kind: c.Key}).Fits(&shape); err != nil && !c.TranslatesRecords() { // Fields can change the size of the shared key.
 		return fmt.Errorf("%w: %w", option.ErrConfig, err)
 	}
-	if err := option.ConvertFault(configured, &c); err != nil { // A profile can add options to the maps of a pattern.
-		return fmt.Errorf("%w: %w", option.ErrConfig, err)
-	}
 	if o.Tables(configured)[shape.ID] {
 		return fmt.Errorf("%w: it is the table of a number field, and other hosts' rows would redirect this host's connections: remove this item", option.ErrConfig)
 	}
 	return nil
-}
-
-// CheckTypes returns an error if c has the option convert, and m lacks the types that it needs.
-func CheckTypes(c option.Parsed, m Map) error {
-	key, value := m.Layouts()
-	if !option.Converts(c.MapOptions) || (key.Known() && value.Known()) {
-		return nil
-	}
-	// Only a data section has a type for its value and none for its key. Its variables may lack a
-	// name of their own, and a conversion would take those for padding, and set them to zero.
-	isSection := m.Shape().IsArray() && value.Known()
-	if isSection || m.Shape().NamedLikeGlobals() {
-		return fmt.Errorf("%w: convert is not for global variables: leave convert out, and use 'mapgossip dump' and 'mapgossip load' when they change, "+
-			"or move them into a struct in an array map", option.ErrConfig)
-	}
-	return fmt.Errorf("%w: convert needs the types (BTF) of the key and the value, and the map has none, or this process may not read them: "+
-		"declare the map with __type(key, ...) and __type(value, ...), and grant CAP_BPF and CAP_PERFMON (before Linux 5.13 CAP_SYS_ADMIN), or leave convert out", option.ErrConfig)
 }

@@ -99,8 +99,10 @@ func (m *Translated) IsZero(value []byte) bool {
 // Fingerprint identifies the meaning of the shared form: it returns a hash of the map's fields and
 // Subset, or "" if the map has neither. Dump files contain the hash, so its computation must not
 // change. m may be nil.
-func (m *Translated) Fingerprint() string {
-	fields := m.String()
+func (m *Translated) Fingerprint() string { return Fingerprint(m.String()) }
+
+// Fingerprint returns the Translated.Fingerprint that belongs to a Translated.String.
+func Fingerprint(fields string) string {
 	if fields == "" {
 		return ""
 	}

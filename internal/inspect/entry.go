@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"time"
 
+	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/keytext"
@@ -104,18 +105,22 @@ func KeyText(kernel hostmap.Map, declared keytext.Declaration, key []byte) strin
 
 func (p *printer) entry(c reconcile.Copy) status.Entry {
 	e := p.absent(c.Key)
-	e.Deleted, e.Node = c.Deleted, c.Version.Member
-	at, found := c.Version.Time.FoundAt()
-	if !found {
-		at = c.Version.Time.Wall
-	}
-	e.Time, e.Logical, e.Found = time.Unix(0, at).UTC(), c.Version.Time.Logical, found
+	e.Deleted = c.Deleted
+	setVersion(&e, c.Version)
 	e.Pending, e.Evicted = c.Pending, c.Evicted
 	if !c.Deleted {
 		e.Value, e.ValueText = p.valueOf(c.Value)
 		e.Times = p.timesOf(c.Value)
 	}
 	return e
+}
+
+func setVersion(e *status.Entry, v crdt.Version) {
+	at, found := v.Time.FoundAt()
+	if !found {
+		at = v.Time.Wall
+	}
+	e.Node, e.Time, e.Logical, e.Found = v.Member, time.Unix(0, at).UTC(), v.Time.Logical, found
 }
 
 // agesOf returns the ages of the time fields of a value in shared form.

@@ -350,9 +350,6 @@ func LinkFaults(maps []MapConfig) (faults []Fault) {
 		if m.IsPartial() && m.Err == nil && len(m.Selected) == 0 && !patterns && !s.withProfiles().sharesSome(m) {
 			faults = append(faults, Fault{Field: "Maps", Map: i, Option: "only", Err: fmt.Errorf("map %s: only kept shares nothing, because no shared element keeps one of this map: add keeps to the map that refers to it, or write a condition", m.Name)})
 		}
-		if err := ConvertFault(s, &m); err != nil {
-			faults = append(faults, Fault{Field: "Maps", Map: i, Option: "convert", Err: fmt.Errorf("map %s: %w", m.Name, err)})
-		}
 		if len(m.Links) == 0 {
 			continue
 		}

@@ -112,9 +112,9 @@ type MapOptions struct {
 	// Empty: as the profile or the map's types say.
 	Key string
 
-	// Convert, if "on", makes the agent convert the entries, tombstones and sums by the names of the
-	// struct members when the map's value gets another layout. Set it on all members before the
-	// roll-out. Empty or "off": a map with another layout starts empty.
+	// Convert says what happens when the map gets another layout. Empty or "on": the agent converts the
+	// entries, tombstones and sums by the names of the struct members, or else saves the entries in a
+	// dump. "off": the map starts empty.
 	Convert string
 
 	// Loader says what the counters of a new kernel map hold when the agent first reads them. "fresh":

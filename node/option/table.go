@@ -110,13 +110,13 @@ the old map, which never add twice (default: the agent guesses)`,
 			example: `loader: fresh       # counters of a new map begin at zero. copies: with the old numbers. Default: a guess`,
 		},
 		{
-			name: "convert", choices: []string{"off", "on"}, without: true,
+			name: "convert", choices: []string{"on", "off"}, without: true,
 			text: &o.Convert,
-			help: `on: when the value's struct changes, the agent converts the
-entries by the names of the struct members. Set it on all
-hosts before the roll-out (default: off)`,
+			help: `off: when the value's struct changes, the new map starts
+empty, for loaders that migrate the values themselves
+(default on: the agent converts the entries by name)`,
 			example: `- target: /sys/fs/bpf/filter/rules
-  convert: on         # keep the entries when the value's struct changes. Default: off`,
+  convert: off        # your loader migrates the values when their struct changes. Default: on`,
 		},
 		{
 			name: "idle-timeout", value: "DURATION",

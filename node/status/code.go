@@ -87,6 +87,7 @@ const (
 	CodeSplit           Code = "split"
 	CodeStaleMap        Code = "stale-map"
 	CodeStateDir        Code = "state-dir"
+	CodeUnconverted     Code = "unconverted"
 	CodeUndoneDeletes   Code = "undone-deletes"
 	CodeUnencrypted     Code = "unencrypted"
 	CodeUnfit           Code = "unfit"

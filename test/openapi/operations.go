@@ -173,7 +173,8 @@ func operations() map[string]operation {
 		"/v1/members/{node}/remove":   {id: "removeMember", summary: "Count a member that is gone as one that left.", answer: object(api.Removed{})},
 		"/v1/clusters/{seed}/merge":   {id: "mergeClusters", summary: "Make this cluster and another one a single cluster.", answer: object(api.Merged{})},
 		"/v1/sync":                    {id: "sync", summary: "Run anti-entropy with all members now.", answer: object(api.Synced{})},
-		"/v1/leave":                   {id: "leave", summary: "Leave the cluster for good, and end.", answer: object(api.Leaving{})},
+		"/v1/leave": {id: "leave", summary: "Leave the cluster for good, and end.", answer: object(api.Leaving{}),
+			query: []parameter{{"force", boolean, "Leave although no other member has this one's layout of a map."}}},
 
 		"/v1/keys":                      {id: "listKeys", summary: "The fingerprints of each member's encryption keys.", answer: keyring},
 		"/v1/keys/install":              {id: "installKey", summary: "Give all members the key in the body: base64, of at most 4 KiB.", body: plain, answer: keyring},
