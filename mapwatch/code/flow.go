@@ -17,6 +17,7 @@ type fact struct {
 	jiffies bool
 	by      float64 // as in source
 	scaled  bool    // between two maps. That is followed once, so that a cycle ends
+	shifted bool    // as in source
 	table   uint32  // of InTurn
 }
 
@@ -112,6 +113,7 @@ func (g *graph) brings(s source, into uint32, settled bool) (facts []fact) {
 			f.scaled = f.scaled || s.origin == fromMap && s.by != 1
 			if s.summed {
 				f.does = StoresEnd
+				f.shifted = f.shifted || s.shifted
 			}
 		}
 		facts = append(facts, f)
@@ -149,7 +151,7 @@ func (g *graph) meet(m meeting, settled bool) {
 			g.passBack(m.of, fact{does: IsInterface, by: f.by})
 		case f.does != StoresClock && f.does != StoresEnd && f.does != MayBeTime, !settled, g.isTime(m.beside):
 		case m.compares && f.does != MayBeTime && m.of.by != 0 && m.beside == place{} && m.of.less == place{}:
-			g.add(g.use, m.of.place, fact{does: ComparesClock, jiffies: f.jiffies, by: f.by / m.of.by})
+			g.add(g.use, m.of.place, fact{does: ComparesClock, jiffies: f.jiffies, by: f.by / m.of.by, shifted: f.shifted || m.of.shifted})
 		default:
 			g.add(g.use, m.of.place, fact{does: MayBeTime})
 		}
@@ -312,6 +314,8 @@ func (r *Reader) runs(facts map[place][]fact, inPlace bool) (all []Use) {
 				if by == 0 || math.Abs(by-f.by) > by/1e6 {
 					u.Does = MayBeTime
 					u.Unit = Unit{}
+				} else {
+					u.Shifted = f.shifted
 				}
 			case Copies:
 				u.From = Member{Map: f.table, Bytes: r.shapes[f.table].ValueBytes}

@@ -196,17 +196,17 @@ func (r *Reader) noteDifference(d value) {
 	}
 	switch a, b := d.terms[0], d.terms[1]; {
 	case a.sign == -1 && b.sign == 0:
-		r.note(a.member, ComparesClock, d.unit, false)
+		r.noteComparison(a.member, d.unit, d.isFarFromClock())
 		r.noteTimeout(a.member, -d.n, d.unit)
 	case a.sign == -1 && b.sign == -1:
 		for _, l := range r.linked(a.member, b.member) {
 			r.pairs[l] = true
 		}
 	case a.sign == -1:
-		r.note(a.member, ComparesClock, d.unit, false)
+		r.noteComparison(a.member, d.unit, !r.isFrozen(b.member))
 		r.note(b.member, IsDuration, Unit{}, false)
 	case b.sign == -1:
-		r.note(b.member, ComparesClock, d.unit, false)
+		r.noteComparison(b.member, d.unit, !r.isFrozen(a.member))
 		r.note(a.member, IsDuration, Unit{}, false)
 	}
 }

@@ -55,6 +55,7 @@ type source struct {
 	by         float64 // what it was divided by; 0: not known. In the clock and an interface, byte i starts with 256^i
 	scalings   uint8   // how often by or off has changed
 	summed     bool    // something was added
+	shifted    bool    // more than a plausible constant was added, see shift.go
 	mixed      bool    // it only has an influence, as on a hash
 	lost       bool    // it came through a pointer that may lead elsewhere
 	less       place   // was subtracted from it
@@ -78,6 +79,7 @@ const (
 	mixes          // leaves nothing of the number
 	touches        // carries into another byte
 	loses          // may or may not be what a load returns
+	shifts         // has added what may turn the clock into another one
 )
 
 // mostScalings ends the scalings of a loop.
@@ -86,6 +88,8 @@ const mostScalings = 4
 // after returns what a change makes of s, if anything.
 func (s source) after(c change) (_ source, stays bool) {
 	switch {
+	case c.does == shifts:
+		s.shifted = s.origin == fromClock || s.carried()
 	case s.origin >= toElement && c.does == sums && c.by != 0 && !s.lost && s.scalings < mostScalings:
 		s.off += int(c.by)
 		s.scalings++

@@ -64,6 +64,7 @@ const (
 // ctx ended.
 func (r *Reader) Read(ctx context.Context, p Program) bool {
 	r.begin()
+	p.Instructions = withDivisions(p.Instructions)
 	r.Program = p
 	r.tables = nil
 	r.steps = 0
@@ -284,6 +285,9 @@ func (r *Reader) step(s *state, ins Instruction, pc int) {
 		if result.value == unknown {
 			r.read(dst.value)
 			r.read(src.value)
+		}
+		if op == asm.Add || op == asm.Sub {
+			result.from = r.shifted(result, dst, src)
 		}
 		if class == asm.ALUClass && op != asm.Swap {
 			clear(result.from[4:])

@@ -75,6 +75,7 @@ type Use struct {
 	Unit     Unit // of the clock
 	InPlace  bool // through the pointer that a look-up gave
 	Swapped  bool // of TakesPort: the two bytes change places
+	Shifted  bool // of StoresEnd and ComparesClock: what is added to the clock may make it the time of day, or an age
 	From, To Member
 	FlagBits int // of Adds and Subtracts: so many of the lowest bits are flags, and only the others count
 
@@ -109,6 +110,7 @@ func (r *Reader) Uses() []Use {
 			all[i].FlagBits = r.flagBits(u.Member)
 		}
 	}
+	all = withoutShiftedTwins(all)
 	slices.SortFunc(all, compareUses)
 	return slices.Compact(all)
 }
