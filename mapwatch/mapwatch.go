@@ -254,6 +254,9 @@ var ErrExists = errors.New("the map has the key already")
 // CountersLimit is how many counters the values of a map can have.
 const CountersLimit = 16
 
+// InPlaceLimit is the size in bytes of the longest value that can be written in place, or have counters.
+const InPlaceLimit = 1024
+
 // Counter is the place of a number in a value to which programs add.
 type Counter struct {
 	At    int // a multiple of Bytes

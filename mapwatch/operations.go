@@ -15,8 +15,8 @@ import (
 
 // ABI with bpf/operations.h. Its variables and maps have the same names in each object.
 const (
-	operationValueBytes = 1024       // VALUE_LIMIT
-	noLock              = 0xffffffff // NO_LOCK
+	operationValueBytes = InPlaceLimit // VALUE_LIMIT
+	noLock              = 0xffffffff   // NO_LOCK
 )
 
 // operationsAtOnce is how many operations one call of the kernel takes. More would not be faster.

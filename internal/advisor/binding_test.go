@@ -19,6 +19,19 @@ import (
 // by name. It fails the test if the agent would refuse them.
 func proposeAfter(t *testing.T, start time.Duration, reads int, maps ...*natMap) map[string]Proposal {
 	t.Helper()
+	byName := make(map[string]Proposal)
+	var shared []option.MapConfig
+	for _, p := range propose(observeFor(start, reads, maps...)) {
+		if byName[p.Name] = p; p.Shared {
+			shared = append(shared, p.MapConfig)
+		}
+	}
+	wantValid(t, shared)
+	return byName
+}
+
+// observeFor reads some maps once a second.
+func observeFor(start time.Duration, reads int, maps ...*natMap) []observation {
 	var all []observation
 	for _, m := range maps {
 		for second := range time.Duration(reads) {
@@ -33,15 +46,7 @@ func proposeAfter(t *testing.T, start time.Duration, reads int, maps ...*natMap)
 		}
 		all = append(all, m.observation)
 	}
-	byName := make(map[string]Proposal)
-	var shared []option.MapConfig
-	for _, p := range propose(all) {
-		if byName[p.Name] = p; p.Shared {
-			shared = append(shared, p.MapConfig)
-		}
-	}
-	wantValid(t, shared)
-	return byName
+	return all
 }
 
 // secondOf converts an uptime to the seconds since the start of a test, which begins one hour after
@@ -127,7 +132,7 @@ func TestProposeTimeout(t *testing.T) {
 		})
 		used := code.Member{Bytes: 8}
 		m.samples.Uses = []code.Use{inserts, {Member: used, Does: code.StoresEnd, Unit: code.Unit{By: 1}, InPlace: true}, {Member: used, Does: code.TimesOut, After: 400 * time.Hour}}
-		if got := proposeAfter(t, time.Hour, 12, m)["connections"].IdleTimeout; got != want {
+		if got := proposeAfter(t, time.Hour, 12, ofTuples(m))["connections"].IdleTimeout; got != want {
 			t.Errorf("%v ahead: idle-timeout %v, want %v", ahead, got, want)
 		}
 	}

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/host/hosttest"
-	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
@@ -27,7 +26,7 @@ func TestSuggestQuiet(t *testing.T) {
 	if err != nil || len(all) != 2 {
 		t.Fatalf("%d proposals, %v", len(all), err)
 	}
-	if p := all[0]; !p.Shared || p.Name != "flows" || p.Fields != "value[8:16]: time" || p.Deletes != option.DeletesNewest || p.Refresh != usualRefresh {
+	if p := all[0]; !p.Shared || p.Name != "flows" || p.Fields != "value[8:16]: time" || p.Deletes != "" || p.Refresh != usualRefresh {
 		t.Errorf("flows: %+v", p)
 	}
 	if all[1].Shared {

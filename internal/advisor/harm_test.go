@@ -3,6 +3,7 @@ package advisor
 import (
 	"encoding/binary"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -39,8 +40,24 @@ func flowsOf(name string, timed bool, timeout func(i uint32) time.Duration, uses
 	return m
 }
 
-// TestProposeLifetime checks that only maps of connections get idle-timeout, and that the others
-// get "deletes: newest".
+// ofTuples makes a map one of connections by its keys, which are no single addresses.
+func ofTuples(m *natMap) *natMap {
+	const keyBytes = 12
+	narrow, content := m.shape.KeyBytes, m.content
+	m.shape.KeyBytes = keyBytes
+	m.samples.Key.Bytes = keyBytes
+	m.content = func(now time.Duration) (wide, values []byte, n int) {
+		keys, values, n := content(now)
+		for key := range slices.Chunk(keys, narrow) {
+			wide = append(append(wide, key...), make([]byte, keyBytes-narrow)...)
+		}
+		return wide, values, n
+	}
+	return m
+}
+
+// TestProposeLifetime checks that only maps of connections get idle-timeout, and that "deletes: newest"
+// needs a cleanup.
 func TestProposeLifetime(t *testing.T) {
 	after := func(d time.Duration) func(uint32) time.Duration { return func(uint32) time.Duration { return d } }
 	never, reads := after(time.Hour), useOf(0, code.Reads)
@@ -54,21 +71,42 @@ func TestProposeLifetime(t *testing.T) {
 		"the samples show the timeout": {flowsOf("flows", true, after(8*time.Second), inserts, refreshes), "2h0m0s "},
 		"counters show it":             {flowsOf("flows", false, after(8*time.Second), inserts, counts), "2h0m0s "},
 		"a daemon adds and ends them":  {flowsOf("flows", true, after(8*time.Second), refreshes), "2h0m0s "},
-		"no element ended":             {flowsOf("flows", true, never, inserts, refreshes), "2h0m0s "},
-		"the code is not known":        {flowsOf("flows", true, never), "2h0m0s "},
+		"no element ended":             {ofTuples(flowsOf("flows", true, never, inserts, refreshes)), "2h0m0s "},
+		"the code is not known":        {ofTuples(flowsOf("flows", true, never)), "2h0m0s "},
 		"others outlive the timeout": {flowsOf("flows", true, func(i uint32) time.Duration { return []time.Duration{8 * time.Second, time.Hour}[i%2] },
 			inserts, refreshes), "2h0m0s "},
-		"sessions of a daemon":   {flowsOf("sessions", true, never, refreshes), "0s newest"},
-		"a daemon's blocklist":   {flowsOf("clients", false, never, counts, reads), "0s newest"},
-		"a program's blocklist":  {flowsOf("clients", false, never, inserts, counts), "0s newest"},
-		"bans with the last hit": {flowsOf("banned_v4", true, never, inserts, refreshes), "0s newest"},
-		"an empty table":         {quiet, "0s newest"},
+		"a daemon ends sessions at once": {flowsOf("sessions", true, after(time.Second), refreshes), "0s newest"},
+		"sessions that stay":             {flowsOf("sessions", true, never, refreshes), "0s "},
+		"clients with their last packet": {flowsOf("clients", true, never, inserts, refreshes), "0s "},
+		"a daemon's blocklist":           {flowsOf("clients", false, never, counts, reads), "0s "},
+		"an operator lifts bans":         {flowsOf("clients", false, after(time.Second), counts), "0s "},
+		"a program's blocklist":          {flowsOf("clients", false, never, inserts, counts), "0s "},
+		"bans with the last hit":         {flowsOf("banned_v4", true, after(8*time.Second), inserts, refreshes), "0s "},
+		"an empty table":                 {quiet, "0s "},
 	} {
 		for _, p := range proposeAfter(t, time.Hour, 30, c.m) {
 			if got := fmt.Sprint(p.IdleTimeout, " ", p.Deletes); !p.Shared || got != c.want || p.Expire != 0 {
 				t.Errorf("%s: shared %v as %s, want %s", name, p.Shared, p.Text(), c.want)
 			}
 		}
+	}
+}
+
+// TestProposeCompanions covers an idle NAT, in which no link between the tables can be seen. The
+// cleanup of a standby must not delete the reverse elements of the active host's connections.
+func TestProposeCompanions(t *testing.T) {
+	empty := func(name string, keyBytes int, uses ...code.Use) *natMap {
+		m := sampledMap(name, mapwatch.Shape{KeyBytes: keyBytes, ValueBytes: 8}, func(time.Duration) (_, _ []byte, _ int) { return nil, nil, 0 })
+		m.samples.Uses = uses
+		return m
+	}
+	all := proposeAfter(t, time.Hour, 2, empty("connections", 12, inserts, refreshes), empty("reverse", 8, inserts), empty("offenders", 4, inserts))
+	if all["connections"].IdleTimeout == 0 || all["reverse"].Deletes != "newest" || all["offenders"].Deletes != "" {
+		t.Errorf("connections: %s\nreverse: %s\noffenders: %s", all["connections"].Text(), all["reverse"].Text(), all["offenders"].Text())
+	}
+	alone := proposeAfter(t, time.Hour, 2, empty("reverse", 8, inserts))["reverse"]
+	if alone.Deletes != "" || !strings.Contains(fmt.Sprint(alone.Questions), "no cleanup was seen") {
+		t.Errorf("alone: %s, with the questions %q", alone.Text(), alone.Questions)
 	}
 }
 
@@ -152,23 +190,40 @@ func TestProposeRulesWithTimes(t *testing.T) {
 	}
 }
 
-// TestProposeListsOfPeople checks that an operator's list of rules accepts deletes from any host.
-// If a cleanup might delete elements, only the owner's deletes count.
+// TestProposeListsOfPeople checks that a list accepts deletes from any host, whatever its name and
+// values are, and also if an operator deletes during the run.
 func TestProposeListsOfPeople(t *testing.T) {
 	for _, c := range []struct {
-		name         string
-		step         uint32 // step is the difference between the values of consecutive elements.
-		read, owners bool
-	}{{"blocklist", 0, true, false}, {"fw_rules", 0, true, false}, {"fw_rules", 77, true, true}, {"blocklist", 77, true, true}, {"blocklist", 0, false, true}, {"logins", 0, true, true}} {
-		m := sampledMap(c.name, mapwatch.Shape{KeyBytes: 4, ValueBytes: 4}, func(now time.Duration) (keys, values []byte, n int) {
-			for i := range secondOf(now) + 1 {
+		name string
+		step uint32 // step is the difference between the values of consecutive elements.
+		read bool
+	}{{"blocklist", 0, true}, {"fw_rules", 0, true}, {"fw_rules", 77, true}, {"blocklist", 77, true}, {"blocklist", 0, false}, {"logins", 0, true}} {
+		m := ofTuples(sampledMap(c.name, mapwatch.Shape{KeyBytes: 4, ValueBytes: 4}, func(now time.Duration) (keys, values []byte, n int) {
+			for i := secondOf(now) / 2; i <= secondOf(now); i++ {
 				keys, values, n = binary.BigEndian.AppendUint32(keys, 0x0a010102+i), binary.NativeEndian.AppendUint32(values, 1+i*c.step), n+1
 			}
 			return keys, values, n
-		})
+		}))
 		m.codeRead = c.read
-		if p := proposeAfter(t, time.Hour, 12, m)[c.name]; !p.Shared || (p.Deletes != "") != c.owners || strings.Contains(fmt.Sprint(p.Questions), "mapgossip delete") != c.owners {
+		if p := proposeAfter(t, time.Hour, 12, m)[c.name]; !p.Shared || p.Deletes != "" || p.IdleTimeout != 0 || len(p.Withheld) > 0 {
 			t.Errorf("%+v: shared %v as %s", c, p.Shared, p.Text())
+		}
+	}
+}
+
+// TestProposeArrays checks that only an array in which a cleanup zeroes elements gets "deletes:
+// newest", and that global variables never do.
+func TestProposeArrays(t *testing.T) {
+	for _, c := range []struct {
+		timeout         time.Duration
+		globals, owners bool
+	}{{time.Hour, false, false}, {8 * time.Second, false, true}, {8 * time.Second, true, false}} {
+		m := flowsOf("slots", true, func(uint32) time.Duration { return c.timeout }, refreshes)
+		m.shape.Type = mapwatch.TypeArray
+		m.chosen = true
+		m.Globals = c.globals
+		if p := proposeAfter(t, time.Hour, 30, m)["slots"]; (p.Deletes != "") != c.owners || p.Refresh == 0 || p.IdleTimeout != 0 {
+			t.Errorf("%+v: %s", c, p.Text())
 		}
 	}
 }

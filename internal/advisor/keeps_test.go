@@ -44,8 +44,8 @@ func TestProposeGrowingNumbers(t *testing.T) {
 		})
 		sessions.samples.Uses = append(c.uses, inserts)
 		p := proposeAfter(t, time.Hour, 20, sessions, constantsFor("reverse", sessions, inserts))["sessions"]
-		if p.Fields != c.fields || p.Refresh == 0 || p.Keeps != "reverse=key[0:4]" {
-			t.Errorf("%s: %s, want refresh, keeps and %q", name, p.Text(), c.fields)
+		if p.Fields != c.fields || p.Withheld["idle-timeout"] == "" || p.Keeps != "reverse=key[0:4]" {
+			t.Errorf("%s: %s, want an offer of idle-timeout, keeps and %q", name, p.Text(), c.fields)
 		}
 	}
 }

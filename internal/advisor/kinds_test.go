@@ -127,11 +127,11 @@ func TestSuggestEmptyPerCPU(t *testing.T) {
 }
 
 // TestSuggestArrayOfTimes checks that an array with timestamps gets refresh, so that not every packet
-// is replicated. It also gets "deletes: newest", because a cleanup on another host may write zeros.
+// is replicated.
 func TestSuggestArrayOfTimes(t *testing.T) {
 	kernel := fake.NewKernel(nil)
 	kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/nat/rates", Type: mapwatch.TypeArray, KeyBytes: 4, ValueBytes: 16}).SetUses(storesNow)
-	if p := suggested(t, kernel)["rates"]; p.Refresh == 0 || p.Deletes != option.DeletesNewest || p.IdleTimeout != 0 {
+	if p := suggested(t, kernel)["rates"]; p.Refresh == 0 || p.Deletes != "" || p.IdleTimeout != 0 {
 		t.Error(p.Text())
 	}
 }

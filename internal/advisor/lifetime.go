@@ -12,10 +12,11 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
 
-// In every map of connections, only the host that owns an element may delete it. So a cleanup on
-// another host cannot delete what the active host uses, even if the fields are wrong. idle-timeout
-// also lets entries expire once their owner is gone. Such expiry would lift bans and end sessions,
-// so a map gets idle-timeout only with evidence that its program deletes idle elements.
+// With idle-timeout or "deletes: newest", only the host that owns an element may delete it. So a
+// cleanup on another host cannot delete what the active host uses, but the agent also undoes an
+// operator's delete. So a map gets these options only with evidence of a cleanup. idle-timeout also
+// lets entries expire once their owner is gone, which would lift bans and end sessions. So that
+// option needs evidence that the cleanup deletes idle elements.
 
 const usualRefresh = 15 * time.Second // usualRefresh is a quarter of the shortest common idle timeouts.
 
@@ -23,10 +24,12 @@ const usualRefresh = 15 * time.Second // usualRefresh is a quarter of the shorte
 // deleted.
 func (c *candidate) proposeLifetime(life sample.Life) {
 	changing := life.Used > 0 || life.Refreshed // Packets update timestamps or counters.
-	if c.shape.IsArray() {                      // In an array, a cleanup deletes an element by writing zeros.
-		c.Deletes = option.DeletesNewest
-		c.explain("deletes", "only the host that last wrote or used an element may set it to zeros")
-		if c.Advice.HasKind(schema.Time) && changing {
+	timed := changing && c.Advice.HasKind(schema.Time)
+	if c.shape.IsArray() {
+		if timed && !c.Globals && life.Gone >= sample.FewElements {
+			c.proposeOwners("a cleanup was seen to set elements to zeros")
+		}
+		if timed {
 			c.Refresh = usualRefresh
 			c.explain("refresh", "packets change its timestamps, so the agent sends such changes only at this interval")
 		}
@@ -41,25 +44,26 @@ func (c *candidate) proposeLifetime(life sample.Life) {
 	c.used = changing || timer
 	timeout, known := life.IdleTimeout()
 	longest, timesOut := life.LongestTimeout()
-	switch {
-	case c.endsIdle(life, timesOut):
+	if c.endsIdle(life, timesOut) {
 		c.IdleTimeout = timeout
 		c.explainTimeout(known)
-	case changing || life.Born > 0 && life.Gone > 0:
-		c.Withheld["idle-timeout"] = phrase.Duration(timeout)
-		c.explain("idle-timeout", "only if your program deletes idle elements: write its timeout. The elements of a dead host then expire")
-		fallthrough
-	default:
-		c.Deletes = option.DeletesNewest
-		c.explain("deletes", "only the host that last wrote or used an element may delete it. Elements outlive that host")
+	} else if c.sawCleanup(life, changing) {
+		c.proposeOwners("a cleanup was seen to delete elements")
 	}
-	if changing && c.looksLikeBans() {
+	// A list of bans must not look like connections, not even in a comment.
+	bans := changing && c.looksLikeBans() && !c.hasOwners()
+	mayBeConnections := c.used || (c.programsInsert() && !c.judgement.OfClients)
+	if c.IdleTimeout == 0 && mayBeConnections && !bans {
+		c.Withheld["idle-timeout"] = phrase.Duration(timeout)
+		c.explain("idle-timeout", "only if your program deletes idle elements: write its timeout. Then only the host that used an element last may delete it, and the elements of a dead host expire")
+	}
+	switch {
+	case bans:
 		// Bans get no option refresh, which replicates counter updates periodically. With it, a
-		// host that still gets a banned client's packets would become the ban's owner, and would
-		// undo the delete by which the daemon lifts the ban.
+		// host that still gets a banned client's packets would write the ban again.
 		c.used = timer
 		c.ask("a daemon adds its elements, and programs only count in them, so they look like bans or rules. If the daemon deletes elements whose counters stop growing, add idle-timeout (docs/maps.md)")
-	} else if changing {
+	case timed, changing && (c.hasOwners() || !c.judgement.OfClients):
 		c.proposeRefresh(life)
 	}
 	if timer {
@@ -77,29 +81,77 @@ func (c *candidate) proposeLifetime(life sample.Life) {
 // longer use. The parameter "known" is true if the code or the samples show a timeout.
 func (c *candidate) endsIdle(life sample.Life, known bool) bool {
 	byPackets := c.programsInsert() || len(c.samples.Uses) == 0 && life.Born > 0
+	// The timeout in the code of a rate limit is the length of its window.
+	isRateLimit := c.judgement.Purpose == sample.Windows || c.judgement.Purpose == sample.TokenBuckets
 	switch {
-	case c.judgement.Ban != "", c.judgement.Purpose == sample.TokenBuckets && c.judgement.Sure:
+	case c.timerDeletes() && !known:
+		return true
+	case c.judgement.Ban != "", sample.HintsAtBans(c.Name) && !c.timerDeletes(), isRateLimit && life.Gone == 0:
 		return false
 	case known:
 		return byPackets || life.Gone > 0
-	case c.timerDeletes():
-		return true
-	case !c.used || !byPackets || sample.HintsAtBans(c.Name):
+	case !c.used || !byPackets:
 		return false
 	}
-	// A plain packet counter (a field of the kind local) does not show that idle elements are
-	// deleted, because bans have such counters too.
-	return c.Advice.HasKind(schema.Time) || c.Advice.HasKind(schema.Count) || life.Gone > 0
+	// A connection has the time of its last packet for the sake of a cleanup, which may take hours to
+	// delete one. A table of clients may have that time for people to read. A plain packet counter (a
+	// field of the kind local) shows nothing, because bans have such counters too.
+	showsUse := c.Advice.HasKind(schema.Time) || c.Advice.HasKind(schema.Count)
+	return life.Gone > 0 || (showsUse && !c.judgement.OfClients)
+}
+
+// sawCleanup reports whether elements were deleted, or are deleted by a timer, in a map where another
+// host could take them for unused. In any other map, the deletes may be those of an operator.
+func (c *candidate) sawCleanup(life sample.Life, changing bool) bool {
+	switch {
+	case c.timerDeletes():
+		return true
+	case life.Gone < sample.FewElements, sample.HintsAtBans(c.Name), c.judgement.Ban != "":
+		return false
+	case c.judgement.OfClients:
+		return changing && c.Advice.HasKind(schema.Time)
+	}
+	return changing || c.programsInsert() || sample.HasTimer(c.samples.Value.Layout)
+}
+
+// hasOwners reports whether the proposal lets only the owner of an element delete it.
+func (c *candidate) hasOwners() bool { return c.IdleTimeout > 0 || c.Deletes == option.DeletesNewest }
+
+// proposeOwners proposes "deletes: newest", for a reason.
+func (c *candidate) proposeOwners(reason string) {
+	c.Deletes = option.DeletesNewest
+	c.explain("deletes", reason+": only the host that last wrote or used an element may delete it. Elements outlive that host")
+}
+
+// proposeCompanions protects the tables that programs fill beside a table of connections, such as the
+// reverse table of a NAT whose link was not seen. The cleanup of a connection deletes all its elements,
+// so the delete that the agent undoes in one table must not spread from another.
+func proposeCompanions(all []*candidate) {
+	at := slices.IndexFunc(all, func(c *candidate) bool { return c.Shared && c.IdleTimeout > 0 })
+	if at < 0 {
+		return
+	}
+	for _, c := range all {
+		if !c.Shared || c.hasOwners() || !option.HasPlainKeys(c.shape) || c.judgement.OfClients || !c.programsInsert() {
+			continue
+		}
+		c.proposeOwners("the cleanup of " + all[at].Name + " may delete elements here, too")
+		if c.used {
+			c.proposeRefresh(c.samples.Life(c.Advice))
+		}
+	}
 }
 
 // acceptsAllDeletes reports whether the purpose of a map lets an operator delete on any host. Every
-// host has what a cleanup could decide by, so no host takes a used element for an idle one.
+// host has what a cleanup could decide by, or else a wrong delete only refills a bucket.
 func (c *candidate) acceptsAllDeletes() bool {
 	switch c.judgement.Purpose {
 	case sample.List, sample.TimedBans:
 		return true
 	case sample.Quota, sample.Windows:
 		return c.Advice.HasKind(schema.Count)
+	case sample.TokenBuckets:
+		return c.judgement.Sure
 	}
 	return false
 }
@@ -107,13 +159,18 @@ func (c *candidate) acceptsAllDeletes() bool {
 const undoesDeletes = "agent undoes a delete on a host that did not write or use the element last, but 'mapgossip delete' works on any host"
 
 // askDeletes adds a question for each map with "deletes: newest". That option protects sessions from
-// another host's cleanup, but also undoes an operator's delete of a ban. The question about a map
-// of parents stands for its dependents.
+// another host's cleanup, but also undoes an operator's delete of a ban. It also asks about maps that
+// may hold connections, and have no such protection. The question about a map of parents stands for
+// its dependents.
 func askDeletes(all []*candidate) {
 	for _, c := range all {
 		kept := slices.ContainsFunc(all, func(o *candidate) bool { return o != c && o.keeps(c) && !c.keeps(o) })
-		if c.Shared && c.Deletes == option.DeletesNewest && !kept {
+		switch {
+		case !c.Shared || kept:
+		case c.Deletes == option.DeletesNewest:
 			c.ask("the %s. If people delete with other tools, as to lift a ban, and no cleanup deletes idle elements, write 'deletes: all'", undoesDeletes)
+		case c.Withheld["idle-timeout"] != "" && c.judgement.Purpose == sample.Connections:
+			c.ask("no cleanup was seen, so a delete on any host deletes the element on all hosts. If each host deletes idle elements, uncomment idle-timeout")
 		}
 	}
 }

@@ -284,7 +284,7 @@ func TestProposeLimits(t *testing.T) {
 func TestProposeRules(t *testing.T) {
 	for _, daemon := range []bool{false, true} {
 		used := code.Use{Member: code.Member{At: 8, Bytes: 8}, Does: code.StoresClock, Unit: code.Unit{By: 1}, InPlace: true}
-		connections := sampledMap("connections", mapwatch.Shape{KeyBytes: 4, ValueBytes: 16}, nil)
+		connections := sampledMap("connections", mapwatch.Shape{KeyBytes: 8, ValueBytes: 16}, nil)
 		forwards := sampledMap("forwards", mapwatch.Shape{KeyBytes: 4, ValueBytes: 16}, nil)
 		connections.samples.Uses, forwards.samples.Uses = []code.Use{used}, []code.Use{used}
 		if !daemon {
@@ -294,7 +294,7 @@ func TestProposeRules(t *testing.T) {
 			now := time.Hour + time.Duration(second)*time.Second
 			var keys, values []byte
 			for i := range 10 + second {
-				keys = binary.NativeEndian.AppendUint32(keys, i*i)
+				keys = binary.NativeEndian.AppendUint64(keys, uint64(i*i))
 				values = binary.NativeEndian.AppendUint64(binary.NativeEndian.AppendUint64(values, 7), uint64(now))
 			}
 			host := &schema.Host{Booted: 1_700_000_000_000_000_000}
@@ -305,7 +305,7 @@ func TestProposeRules(t *testing.T) {
 		}
 		for _, p := range propose([]observation{connections.observation, forwards.observation}) {
 			expires := p.Name == "connections" && !daemon
-			if !p.Shared || p.Fields != "value[8:16]: time" || (p.Refresh == 0) != expires || (p.Deletes == option.DeletesNewest) == expires || (p.IdleTimeout > 0) != expires {
+			if !p.Shared || p.Fields != "value[8:16]: time" || (p.Refresh == 0) != expires || p.Deletes != "" || (p.IdleTimeout > 0) != expires {
 				t.Errorf("daemon %v, %s: shared %v, as %s with %q", daemon, p.Name, p.Shared, p.Text(), p.Fields)
 			}
 		}
@@ -327,7 +327,7 @@ func TestProposeUnused(t *testing.T) {
 	asks := func(uses ...code.Use) bool {
 		m.samples.Uses = uses
 		p := propose([]observation{m.observation})[0]
-		if p.Fields != "value[0:8]: time" || p.Deletes != option.DeletesNewest {
+		if p.Fields != "value[0:8]: time" || p.Deletes != "" {
 			t.Errorf("fields %q, deletes %q", p.Fields, p.Deletes)
 		}
 		return slices.ContainsFunc(p.Questions, func(q string) bool { return strings.Contains(q, "run this as root") })

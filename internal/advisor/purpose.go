@@ -39,6 +39,12 @@ func shown(j sample.Judgement) sample.Judgement {
 	return j
 }
 
+// The warning about a ban that shares its value with a counter has these two parts.
+const (
+	liftable = " seems to be the end of a ban, beside the counter that leads to it. A packet on another host can rewrite the value, and so lift the ban"
+	ownMap   = "no option prevents that, so let the program keep its bans in a map of their own"
+)
+
 // adviceFor returns the advice that follows from a judgement, for a reader who knows which map is
 // meant. A rate limit comes before plain counters, which are named once the limit has its fields.
 func adviceFor(j sample.Judgement, c option.MapConfig, shape mapwatch.Shape) (f status.Finding, has bool) {
@@ -55,8 +61,6 @@ func adviceFor(j sample.Judgement, c option.MapConfig, shape mapwatch.Shape) (f 
 	case len(j.Counters) > 0:
 		f.Evidence, f.Remedy = counterChoice(j, c, shape)
 	}
-	const liftable = " seems to be the end of a ban, beside the counter that leads to it. A packet on another host can rewrite the value, and so lift the ban"
-	const ownMap = "no option prevents that, so let the program keep its bans in a map of their own"
 	switch {
 	case j.Ban != "" && f.Evidence == "":
 		f.Evidence = j.Ban + liftable
@@ -153,9 +157,10 @@ func (c *candidate) askCounters() {
 		return slices.DeleteFunc(sample.Counters(c.samples, fields), func(name string) bool { return c.judgement.Limit.Covers(c.samples, name) })
 	}
 	undeclared := open(fields)
-	isPlainLocal := func(f schema.Field) bool { return f.Kind == schema.Local && !f.References && !f.Initial }
+	// askLocalLimits has asked about the counters that programs decide by.
+	isStatistic := func(f schema.Field) bool { return isPlainLocal(f) && !sample.IsLimit(c.samples, f) }
 	j := c.judgement
-	j.Counters = open(slices.DeleteFunc(fields, isPlainLocal))
+	j.Counters = open(slices.DeleteFunc(fields, isStatistic))
 	if j.Limit.Purpose != sample.Connections { // askLimit has named the ban.
 		j.Limit = sample.Limit{}
 		j.Ban = ""

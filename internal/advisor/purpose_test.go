@@ -58,8 +58,8 @@ func TestProposeCounters(t *testing.T) {
 		m        *natMap
 		question bool
 	}{
-		"only a counter": {clientsOf("m", func(now time.Duration) []uint64 { return []uint64{packets(now)} }, inserts, useOf(0, code.Adds)), true},
-		"an idle quota":  {clientsOf("m", func(time.Duration) []uint64 { return []uint64{9, 5000} }, inserts, useOf(0, code.Adds), useOf(0, code.Reads)), true},
+		"only a counter":  {clientsOf("m", func(now time.Duration) []uint64 { return []uint64{packets(now)} }, inserts, useOf(0, code.Adds)), true},
+		"an idle counter": {clientsOf("m", func(time.Duration) []uint64 { return []uint64{9, 0} }, inserts, useOf(0, code.Adds)), true},
 		"a connection": {clientsOf("m", func(now time.Duration) []uint64 { return []uint64{uint64(now), packets(now)} },
 			inserts, refreshes, useOf(8, code.Adds)), false},
 	} {
@@ -136,6 +136,7 @@ func TestProposePurposes(t *testing.T) {
 	decides := []code.Use{inserts, inPlace(0, code.Adds), atInsert(0, code.Reads), atInsert(8, code.Reads)}
 	spends := []code.Use{inserts, refreshes, inPlace(8, code.Subtracts), atInsert(8, code.Reads)}
 	sends := atInsert(8, code.Sends)
+	timesOut := code.Use{Member: code.Member{Bytes: 8}, Does: code.TimesOut, After: 10 * time.Minute}
 	lru := clientsOf("m", quota, decides...)
 	lru.shape.Type = mapwatch.TypeLRUHash
 	for name, c := range map[string]struct {
@@ -145,13 +146,13 @@ func TestProposePurposes(t *testing.T) {
 	}{
 		"timed bans":              {clientsOf("m", fixedEnd, bans...), "value[0:8]: time", false},
 		"bans that are put off":   {clientsOf("banned", movingEnd, bans...), "value[0:8]: time", false},
-		"leases":                  {clientsOf("m", movingEnd, bans...), "value[0:8]: time", true},
-		"sessions with a backend": {clientsOf("m", fixedEnd, append(slices.Clip(bans), sends)...), "value[0:8]: time", true},
+		"leases":                  {clientsOf("m", movingEnd, append(slices.Clip(bans), timesOut)...), "value[0:8]: time", true},
+		"sessions with a backend": {clientsOf("m", fixedEnd, append(slices.Clip(bans), sends, timesOut)...), "value[0:8]: time", true},
 		"a quota":                 {clientsOf("m", quota, decides...), "value[0:8]: count up", false},
-		"a quota in an LRU map":   {lru, "value[0:8]: local", true},
-		"a counter of a session":  {clientsOf("m", quota, append(slices.Clip(decides), sends)...), "", true},
-		"token buckets":           {clientsOf("rate_limit", bucket, spends...), "value[8:16]: local confirmed\nvalue[0:8]: local confirmed", true},
-		"what may be tokens":      {clientsOf("m", bucket, spends...), "value[0:8]: time", true},
+		"a quota in an LRU map":   {lru, "value[0:8]: local", false},
+		"a counter of a session":  {clientsOf("m", quota, append(slices.Clip(decides), sends)...), "value[0:8]: count up", false},
+		"token buckets":           {clientsOf("rate_limit", bucket, spends...), "value[8:16]: local confirmed\nvalue[0:8]: local confirmed", false},
+		"what may be tokens":      {clientsOf("m", bucket, spends...), "value[0:8]: time\nvalue[8:16]: local", false},
 	} {
 		p := proposeAfter(t, time.Hour, 12, c.m)[c.m.shape.Name]
 		undoes := p.Deletes != "" || p.IdleTimeout > 0

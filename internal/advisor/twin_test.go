@@ -115,24 +115,24 @@ func counting(name string, value func(now time.Duration) []byte, uses ...code.Us
 	return m.observation
 }
 
-// TestProposeBans checks that a daemon's bans get no refresh, although programs count their
-// packets. With refresh, a host that still gets such packets would undo the end of a ban.
+// TestProposeBans checks that bans get neither refresh nor owners, although programs count their
+// packets. With these, a host that still gets such packets would undo the end of a ban.
 func TestProposeBans(t *testing.T) {
-	counter := code.Member{Bytes: 8}
-	adds, reads := code.Use{Member: counter, Does: code.Adds, InPlace: true}, code.Use{Member: counter, Does: code.Reads}
+	adds := code.Use{Member: code.Member{Bytes: 8}, Does: code.Adds, InPlace: true}
 	for name, c := range map[string]struct {
-		uses    []code.Use
-		refresh bool
-		asks    bool
+		uses []code.Use
+		asks bool
 	}{
-		"a daemon adds them": {[]code.Use{adds, reads}, false, true},
-		"programs add them":  {[]code.Use{adds, reads, inserts}, true, false},
-		"that is not known":  {nil, true, false},
+		"a daemon adds them": {[]code.Use{adds}, true},
+		"programs add them":  {[]code.Use{adds, inserts}, false},
+		"that is not known":  {nil, false},
 	} {
-		p := propose([]observation{counting("clients", func(now time.Duration) []byte {
+		o := counting("clients", func(now time.Duration) []byte {
 			return binary.NativeEndian.AppendUint64(nil, uint64(max(0, now-59*time.Minute)/(17*time.Millisecond)))
-		}, c.uses...)})[0]
-		if !p.Shared || p.Fields != "value[0:8]: local" || p.Deletes != option.DeletesNewest || (p.Refresh > 0) != c.refresh || strings.Contains(strings.Join(p.Questions, ""), "bans") != c.asks {
+		}, c.uses...)
+		o.chosen = true
+		p := propose([]observation{o})[0]
+		if p.Fields != "value[0:8]: local" || p.Deletes != "" || p.Refresh > 0 || strings.Contains(strings.Join(p.Questions, ""), "bans") != c.asks {
 			t.Errorf("%s: shared %v as %s with %q; asks %q", name, p.Shared, p.Text(), p.Fields, p.Questions)
 		}
 	}
@@ -170,9 +170,9 @@ func TestTwinWithoutFields(t *testing.T) {
 }
 
 // TestTwinGetsAllFields checks that an empty map gets its busy twin's time field beside the counter
-// that the code shows. A false interface gets the kind same, because the twin's values refute it.
+// that the code shows. A possible interface gets the kind same, because the twin's values refute it.
 func TestTwinGetsAllFields(t *testing.T) {
-	uses := []code.Use{inserts, {Member: code.Member{At: 8, Bytes: 4}, Does: code.IsInterface}, {Member: code.Member{At: 12, Bytes: 4}, Does: code.Adds}}
+	uses := []code.Use{inserts, {Member: code.Member{At: 8, Bytes: 4}, Does: code.Escapes}, {Member: code.Member{At: 12, Bytes: 4}, Does: code.Adds}}
 	six := sampledMap("flows6", mapwatch.Shape{KeyBytes: 16, ValueBytes: 16}, nil)
 	six.samples.Uses = uses
 	six.samples.Add(nil, nil, 0, time.Hour, time.Hour, &schema.Host{})

@@ -37,7 +37,6 @@ func (w *Watched) findLimit(times []word, taken, declared []bool) Limit {
 		return of.shared || of.bytes < 4 || of.at%of.bytes != 0 || isUntypedPair
 	})
 	counters := slices.DeleteFunc(slices.Clone(wide), func(of word) bool { return slices.Contains(taken[of.at:][:of.bytes], true) })
-	namesTokens := func(of word) bool { return HasWord(memberName(of.name), "tokens") }
 
 	// All counters of a map must name the same start of their window, so the first time that fits is
 	// taken.
@@ -80,6 +79,8 @@ func (w *Watched) findLimit(times []word, taken, declared []bool) Limit {
 	}
 	return Limit{}
 }
+
+func namesTokens(of word) bool { return HasWord(memberName(of.name), "tokens") }
 
 // namesOf returns the names of the words that pass a test. It skips a word that overlaps an earlier
 // result, as the halves of an untyped number do.

@@ -115,6 +115,14 @@ func (w *Watched) refutesCounter(of word, t evidence) bool {
 		namesTime(of.name) || strings.HasPrefix(strings.ToLower(memberName(of.name)), "ref")
 }
 
+// hasOtherPurpose reports whether programs use bytes of the value as a time or as a port counter.
+func (w *Watched) hasOtherPurpose(at, bytes int) bool {
+	return slices.ContainsFunc(w.Uses, func(u code.Use) bool {
+		allocates := u.Does == code.GoesRound || u.Does == code.GoesBetween || u.Does == code.MakesKeys
+		return !u.Key && schema.Overlap(u.At, u.Bytes, at, bytes) && (isClock(u) || allocates)
+	})
+}
+
 // manyRises is how often a number must rise in one element to be taken for a counter. The state of
 // a protocol has fewer steps, and random numbers hardly ever rise that often in a row.
 const manyRises = 8

@@ -1,0 +1,232 @@
+package advisor
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/mapgossip/mapgossip/internal/advisor/sample"
+	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/mapwatch"
+)
+
+// choice is some lines that answer open proofs.
+type choice struct {
+	purpose string // purpose says when the lines are right. It can begin a sentence.
+	fields  []schema.Field
+	// percpu and deletes are the values that these options need beside the fields, or "".
+	percpu  option.PerCPU
+	deletes option.Deletes
+}
+
+// lines returns the lines of a choice, for use in a sentence.
+func (c choice) lines() string {
+	text := sample.Quote(c.fields...)
+	if c.percpu != "" {
+		text += ", with the option 'percpu: " + string(c.percpu) + "'"
+	}
+	if c.deletes != "" {
+		text += ", with the option 'deletes: " + string(c.deletes) + "'"
+	}
+	return text
+}
+
+// decision has the choices for some bytes. A hold ends with any one choice of each decision, and
+// the agent accepts every such combination.
+type decision []choice
+
+// sentences returns one sentence for each choice. The further choices of a decision begin with "Or".
+func (h hold) sentences() string {
+	var all []string
+	for _, d := range h.decisions() {
+		for i, c := range d {
+			text := c.purpose + ", write " + c.lines()
+			if i > 0 {
+				text = "or, " + text
+			}
+			all = append(all, strings.ToUpper(text[:1])+text[1:])
+		}
+	}
+	if varying, _ := partition(h.open, func(p Proof) bool { return p.Varies }); len(varying) > 0 {
+		all = append(all, "If some elements have something else in "+h.names(varying)+", append a condition such as 'when type=1' to that line")
+	}
+	if ends, _ := partition(h.open, func(p Proof) bool { return p.EndsBan }); len(ends) > 0 {
+		all = append(all, "Note that "+h.names(ends)+liftable+": "+ownMap)
+	}
+	return strings.Join(all, ". ")
+}
+
+// decisions returns what the user must decide. Each open proof belongs to one decision.
+func (h hold) decisions() []decision {
+	counters, rest := partition(h.open, func(p Proof) bool { return p.Nature == sample.IsCounter })
+	translated, rest := partition(rest, h.canTranslate)
+	keys, values := partition(rest, func(p Proof) bool { return p.Key })
+	interfaces := ofNature(translated, sample.IsInterface)
+	starts, times := partition(ofNature(translated, sample.IsTime), func(p Proof) bool { return p.Starts })
+
+	ofCounters := h.limitDecision(starts, counters)
+	if ofCounters == nil {
+		times = ofNature(translated, sample.IsTime)
+		ofCounters = h.counterDecision(counters)
+	}
+	all := []decision{
+		{{purpose: "for the same moment on each host's clock", fields: h.declared(times)}},
+		{
+			{purpose: "for the interface of the same name on each host", fields: h.declared(interfaces)},
+			{purpose: "if all hosts number their interfaces alike", fields: h.as(schema.Same, interfaces)},
+		},
+		ofCounters,
+		{h.untranslatedChoice(values)},
+		{{purpose: "no field can translate " + h.names(keys) + ", so do not replicate the map, or if these keys mean the same on all hosts", fields: h.as(schema.Same, keys)}},
+	}
+	return slices.DeleteFunc(all, func(d decision) bool { return len(d[0].fields) == 0 })
+}
+
+// canTranslate reports whether the map can have the field of a time or an interface.
+func (h hold) canTranslate(p Proof) bool {
+	f := p.field(h.samples)
+	return f.Kind != schema.Local && (!p.Key || option.HasPlainKeys(h.shape)) && h.fits(f)
+}
+
+// untranslatedChoice leaves bytes of the value with each host. Other hosts then have zero there, which
+// their cleanup takes for a time long ago, so their deletes must not count.
+func (h hold) untranslatedChoice(values []Proof) choice {
+	c := choice{purpose: "no field can translate " + h.names(values) + ", so to give other hosts zero there", fields: h.as(schema.Local, values)}
+	owned := h.config.MapConfig
+	owned.Deletes = option.DeletesNewest
+	isDefault := h.config.Deletes == "" && h.config.IdleTimeout == 0
+	if isDefault && len(ofNature(values, sample.IsTime)) > 0 && !h.shape.IsArray() && len(option.Contradictions(owned)) == 0 {
+		c.deletes = owned.Deletes
+	}
+	return c
+}
+
+// counterDecision offers the sum, if the map can have it for some counter, and each host's own count.
+func (h hold) counterDecision(counters []Proof) decision {
+	own := h.withPerCPU(choice{purpose: "for each host's own count", fields: h.as(schema.Local, counters)})
+	sum := choice{purpose: "for the sum of all hosts' counts", fields: h.as(schema.Local, counters)}
+	// Limits come first, in case the map cannot sum all counters.
+	limits, others := partition(counters, func(p Proof) bool { return p.Decides })
+	summed := 0
+	for _, p := range slices.Concat(limits, others) {
+		changed := slices.Clone(sum.fields)
+		changed[slices.Index(counters, p)] = p.field(h.samples)
+		if p.field(h.samples).Kind == schema.Count && !p.Varies && h.canSum(changed) {
+			sum.fields = changed
+			summed++
+		}
+	}
+	if summed == 0 {
+		return decision{own}
+	}
+	if summed < len(counters) {
+		sum.purpose += " in as many counters as this map can sum"
+	}
+	if len(limits) > 0 {
+		sum.purpose += ", as one limit on all hosts needs"
+	}
+	return decision{h.withPerCPU(sum), own}
+}
+
+// limitDecision returns the choices for times and counters that may be a rate limit, or else nil. The
+// code does not tell a limit from a connection with a statistic, so the user must. A plain sum is no
+// choice here, because each host's reset would reset all hosts.
+func (h hold) limitDecision(starts, counters []Proof) (d decision) {
+	if len(starts) == 0 {
+		return nil
+	}
+	tokens := strings.Fields(starts[0].Tokens)
+	inWindow := func(p Proof) bool {
+		f := p.field(h.samples)
+		return p.Restarts && f.Up && !p.Varies && !slices.Contains(tokens, f.Name)
+	}
+	hasWindow := slices.ContainsFunc(counters, func(p Proof) bool { return p.Decides && inWindow(p) })
+	if !hasWindow && len(tokens) == 0 {
+		return nil
+	}
+	if hasWindow {
+		windowed, others := partition(counters, inWindow)
+		d = h.windowChoices(starts, windowed, others)
+	}
+
+	own := choice{purpose: "for a rate limit on each host, with the rate divided among the hosts"}
+	if len(tokens) > 0 {
+		own.purpose = "hosts cannot share a token bucket, so if the tokens of a rate limit are in " + strings.Join(tokens, " and ") + ", and each host gets a part of the rate"
+	}
+	own.fields = h.as(schema.Local, slices.Concat(counters, starts))
+	for _, name := range tokens {
+		f := schema.Field{Name: name, Kind: schema.Local, Confirmed: true}
+		isOpen := func(p Proof) bool { return sample.Overlap(h.samples, f, p.field(h.samples)) }
+		if !slices.ContainsFunc(h.open, isOpen) && h.fits(append(slices.Clone(own.fields), f)...) {
+			own.fields = slices.Insert(own.fields, 0, f)
+		}
+	}
+	plain := choice{purpose: "if the map holds no rate limit", fields: slices.Concat(h.declared(starts), h.as(schema.Local, counters))}
+	return append(d, h.withPerCPU(own), h.withPerCPU(plain))
+}
+
+// windowChoices returns a choice for each time that may start the window of some counters. A map with
+// such counters can sum no others.
+func (h hold) windowChoices(starts, windowed, others []Proof) (all []choice) {
+	for i, start := range starts {
+		window := sample.Limit{Purpose: sample.Windows, Times: []string{start.field(h.samples).Name}}
+		for _, p := range windowed {
+			window.Numbers = append(window.Numbers, p.field(h.samples).Name)
+		}
+		fields := slices.Concat(window.Fields(), h.as(schema.Local, others), h.declared(starts[:i]), h.declared(starts[i+1:]))
+		if h.canSum(fields) {
+			all = append(all, h.withPerCPU(choice{purpose: "for one rate limit on all hosts, in windows that " + window.Times[0] + " starts", fields: fields}))
+		}
+	}
+	return all
+}
+
+// canSum reports whether the agent accepts the count fields among some further fields.
+func (h hold) canSum(fields []schema.Field) bool {
+	counts := slices.DeleteFunc(slices.Concat(h.config.FieldList, fields), func(f schema.Field) bool { return f.Kind != schema.Count })
+	canFall := slices.ContainsFunc(counts, func(f schema.Field) bool { return !f.Up && f.Since == "" })
+	switch {
+	case h.shape.Type == mapwatch.TypeLPMTrie, h.shape.ValueBytes > mapwatch.InPlaceLimit, h.shape.Evicts() && canFall:
+		return false
+	case option.HasCopies(h.config.MapConfig), h.config.IsPartial():
+		return false
+	}
+	return len(counts) <= mapwatch.CountersLimit && h.fits(fields...)
+}
+
+// withPerCPU adds the option percpu to a choice if the configured value does not suit its counters.
+func (h hold) withPerCPU(c choice) choice {
+	sums := slices.ContainsFunc(slices.Concat(h.config.FieldList, c.fields), func(f schema.Field) bool { return f.Kind == schema.Count })
+	switch isSum := h.config.PerCPU == option.PerCPUSum; {
+	case !h.shape.IsPerCPU():
+	case sums && !isSum:
+		c.percpu = option.PerCPUSum
+	case !sums && isSum:
+		c.percpu = option.PerCPUAny
+	}
+	return c
+}
+
+// fits reports whether the map can have some fields beside the configured ones.
+func (h hold) fits(fields ...schema.Field) bool {
+	_, err := schema.Compile(slices.Concat(h.config.FieldList, fields), h.samples.Key, h.samples.Value)
+	return err == nil
+}
+
+// declared returns the fields that declare the bytes of some proofs as what they are.
+func (h hold) declared(proofs []Proof) (fields []schema.Field) {
+	for _, p := range proofs {
+		fields = append(fields, p.field(h.samples))
+	}
+	return fields
+}
+
+// as returns a field of the kind Local or Same for each proof. A local time or interface is
+// confirmed, because a rehearsal would ask about it.
+func (h hold) as(kind schema.Kind, proofs []Proof) (fields []schema.Field) {
+	for _, p := range proofs {
+		f := p.field(h.samples)
+		fields = append(fields, schema.Field{Name: f.Name, Kind: kind, Bits: f.Bits, Confirmed: kind == schema.Local && p.Nature != sample.IsCounter})
+	}
+	return fields
+}

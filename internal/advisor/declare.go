@@ -1,0 +1,187 @@
+package advisor
+
+import (
+	"slices"
+
+	"github.com/mapgossip/mapgossip/internal/advisor/sample"
+	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/schema"
+)
+
+// The earlier passes propose a field only with good evidence from the samples. An agent holds a map
+// back by the code alone, so this pass asks the agent's own question of each proposal.
+
+// declareProved gives each proposal a field for all bytes that the code proves to belong to one host.
+// That includes the maps that the user is only offered. Where no field is known to be right, the map
+// is not shared.
+func declareProved(all []*candidate) {
+	for _, c := range all {
+		isOffered := c.Unconfirmed || len(c.Questions) > 0
+		if c.samples == nil || c.Unshareable || (!c.Shared && !isOffered) {
+			continue
+		}
+		c.declareProved()
+		c.askLocalLimits()
+	}
+	unlinkUnshared(all)
+}
+
+func (c *candidate) declareProved() {
+	proofs := prove(c.samples, c.shape)
+	for _, p := range proofs {
+		doubted := c.dropFields(p)
+		if len(c.hold([]Proof{p}).open) > 0 {
+			c.declare(p, doubted)
+		}
+		c.protectLocalTime(p)
+	}
+	h := c.hold(proofs)
+	if len(h.open) == 0 {
+		return
+	}
+	c.withhold("its programs " + h.describe())
+	c.Unshareable = true
+	c.ask("an agent would hold this map back. %s", h.sentences())
+}
+
+// hold returns what an agent makes of the proposal so far.
+func (c *candidate) hold(proofs []Proof) hold {
+	c.takeFields()
+	return newHold(c.samples, c.shape, option.Parse(c.MapConfig), proofs)
+}
+
+// dropFields removes the fields that must not answer a proof: one that the agent refuses in this key,
+// a plain local field for a limit, and the kind same, which only the user may choose. It reports
+// whether there was a field of that kind.
+func (c *candidate) dropFields(p Proof) (hadSame bool) {
+	proved := p.field(c.samples)
+	c.Advice.Fields = slices.DeleteFunc(slices.Clone(c.Advice.Fields), func(f sample.Advised) bool {
+		if !sample.Overlap(c.samples, f.Field, proved) {
+			return f.Kind == schema.Same && f.Name == "value" // That line would overrule the proofs about the key, too.
+		}
+		hadSame = hadSame || f.Kind == schema.Same
+		isRefused := p.Key && !option.HasPlainKeys(c.shape)
+		return f.Kind == schema.Same || isRefused || (isPlainLocal(f.Field) && c.sumsLimit(p))
+	})
+	return hadSame
+}
+
+func isPlainLocal(f schema.Field) bool {
+	return f.Kind == schema.Local && !f.References && !f.Initial && !f.Confirmed && f.Bits == ""
+}
+
+// sumsLimit reports whether a proof is of a limit for which the sum of all hosts is right without a
+// question. It is not if programs lower or reset the counter, compare the part of one CPU, or keep a
+// rate limit beside it. In an LRU map, the agent would undo a daemon's reset.
+func (c *candidate) sumsLimit(p Proof) bool {
+	rises := p.field(c.samples).Up && !p.Restarts && !p.Varies
+	hasRateLimit := c.judgement.Limit.Purpose != sample.Connections
+	return p.Decides && rises && !hasRateLimit && !c.shape.Evicts() && !c.shape.IsPerCPU()
+}
+
+// declare adds the field for an open proof, if the map can have one. doubted means that the values of
+// a twin contradict the proof.
+func (c *candidate) declare(p Proof, doubted bool) {
+	h := c.hold([]Proof{p})
+	f := sample.Advised{Field: h.as(schema.Local, h.open)[0], Sure: true}
+	switch proved := p.field(c.samples); {
+	case p.Nature == sample.IsCounter && c.sumsLimit(p) && h.canSum([]schema.Field{proved}):
+		f.Field = proved
+		f.Reason = "programs count there and decide by the number, so it is a limit, which needs the sum of all hosts. For a limit on each host, write 'local'"
+	case p.Nature == sample.IsCounter:
+		f.Reason = "programs count there"
+	case h.canTranslate(p):
+		f.Field = proved
+		f.Reason = "programs " + h.describe()
+		f.Sure = !p.Varies
+	case p.Key:
+		return
+	default:
+		f.Reason = "programs " + h.describe() + ", in a form that no field can translate"
+	}
+	if c.samples.Value.Layout.Known() && f.Name != p.member().String() {
+		f.Bytes = p.member().String()
+	}
+	c.setField(f)
+	if remedy := c.doubtAbout(p, f, doubted); remedy != "" {
+		c.Advice.Fields[len(c.Advice.Fields)-1].Sure = false
+		c.withhold(f.Name + " needs your decision")
+		c.ask("the code shows that programs %s, %s", h.describe(), remedy)
+	}
+}
+
+// doubtAbout returns why the field for a proof may be wrong for some elements, and what to do, or "".
+// Such a field would corrupt these elements on other hosts.
+func (c *candidate) doubtAbout(p Proof, f sample.Advised, doubted bool) string {
+	support := sample.Examine(c.samples, sample.Probe(c.samples, f)).Support
+	switch isTranslated := f.Kind == schema.Time || f.Kind == schema.Interface; {
+	case isTranslated && (doubted || support < sample.Silent):
+		return "but the values do not look like that. If only some elements have such bytes, append a condition such as 'when type=1' to that line. " +
+			"If none has, write " + sample.Quote(schema.Field{Name: f.Name, Kind: schema.Same})
+	case sample.InUnion(c.samples, p.member()) && support != sample.Agreed:
+		return "which belongs to a union. Append a condition such as 'when type=1' to that line, unless all elements use that member"
+	}
+	return ""
+}
+
+// protectLocalTime lets only an element's owner delete it if a proved time stays with each host. Other
+// hosts have zero there, so their cleanup takes every element for old.
+func (c *candidate) protectLocalTime(p Proof) {
+	isLocal := slices.ContainsFunc(c.Advice.Fields, func(f sample.Advised) bool {
+		return f.Kind == schema.Local && !f.Initial && sample.Overlap(c.samples, f.Field, p.field(c.samples))
+	})
+	isBucket := c.judgement.Limit.Purpose == sample.TokenBuckets && c.judgement.Limit.Sure
+	if p.Nature == sample.IsTime && isLocal && !isBucket && !c.shape.IsArray() && !c.hasOwners() {
+		c.proposeOwners("other hosts get zero in " + p.field(c.samples).Name + ", so their programs would delete elements that have not ended")
+	}
+}
+
+// askLocalLimits adds a question for each counter that stays with its host although programs decide
+// by it. askLimit covers the counters of a rate limit.
+func (c *candidate) askLocalLimits() {
+	for _, f := range c.Advice.Fields {
+		isAsked := c.Shared && c.judgement.Limit.Covers(c.samples, f.Name)
+		if !isPlainLocal(f.Field) || !sample.IsLimit(c.samples, f.Field) || isAsked {
+			continue
+		}
+		others := c.MapConfig
+		others.Fields = fieldsText(slices.DeleteFunc(slices.Clone(c.Advice.Fields), func(o sample.Advised) bool { return o.Name == f.Name }), "\n")
+		h := newHold(c.samples, c.shape, option.Parse(others), prove(c.samples, c.shape))
+		question := f.Name + " is a limit, because programs decide by it, and with " + sample.Quote(f.Field) + " each host grants the whole limit"
+		if d := h.counterDecision(ofNature(h.open, sample.IsCounter)); len(d) > 1 {
+			question += ". For one limit on all hosts, write " + d[0].lines()
+		} else {
+			question += ". This map cannot sum it, so divide the limit among the hosts"
+		}
+		c.ask("%s", question)
+	}
+}
+
+// unlinkUnshared removes the lines of keeps that lead to maps which are not shared after all, and
+// the reference counts that have no keeper left. The agent refuses both.
+func unlinkUnshared(all []*candidate) {
+	for _, c := range all {
+		if !c.Shared {
+			continue
+		}
+		links := c.links
+		c.links = nil
+		c.Keeps = ""
+		for _, l := range links {
+			if slices.ContainsFunc(all, func(o *candidate) bool { return o.Name == l.to && o.Shared }) {
+				c.addLink(l.to, l.key)
+			} else {
+				c.ask("its elements refer to elements of %s. When you share that map, add 'keeps: %s=%s'", l.to, l.to, l.key)
+			}
+		}
+	}
+	for _, c := range all {
+		isKept := slices.ContainsFunc(all, func(o *candidate) bool { return o.Shared && o.keeps(c) })
+		for i, f := range c.Advice.Fields {
+			if f.References && !isKept {
+				c.Advice.Fields[i].References = false
+				c.takeFields()
+			}
+		}
+	}
+}
