@@ -37,11 +37,11 @@ func output(t *testing.T, name string, args ...string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// compile returns the programs of testdata.
-func compile(t *testing.T) *ebpf.CollectionSpec {
+// compile returns the programs of a C file.
+func compile(t *testing.T, source string) *ebpf.CollectionSpec {
 	object := filepath.Join(t.TempDir(), "programs.o")
 	clang := output(t, "../../tools/install.sh", "--clang")
-	output(t, clang, "-O2", "-g", "-target", "bpf", "-I/usr/include/"+output(t, "uname", "-m")+"-linux-gnu", "-c", "testdata/programs.c", "-o", object)
+	output(t, clang, "-O2", "-g", "-target", "bpf", "-I/usr/include/"+output(t, "uname", "-m")+"-linux-gnu", "-c", source, "-o", object)
 	spec, err := ebpf.LoadCollectionSpec(object)
 	check(t, err)
 	return spec

@@ -126,7 +126,7 @@ var (
 // advice on one pair of agents.
 func TestAdvice(t *testing.T) {
 	need.Root(t)
-	spec := compile(t)
+	spec := compile(t, "testdata/programs.c")
 	const shortWindow, fastToken = 3 * time.Second, 10 * time.Millisecond
 	alone := load(t, spec, shortWindow, fastToken)
 	plain := [2][]filter{load(t, spec, shortWindow, fastToken), load(t, spec, shortWindow, fastToken)}

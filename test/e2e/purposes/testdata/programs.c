@@ -1,47 +1,16 @@
 // SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause
 //
 // One small XDP program for each form in which public programs keep lists, bans, counters and rate
-// limits. Each program has one map, and is named after it with the prefix on_. The client is the
-// source address of a packet, and a UDP packet stands for an offence.
+// limits. Each program has one map.
 
-#include <linux/bpf.h>
-#include <linux/in.h>
-#include <bpf/bpf_helpers.h>
+#include "program.h"
 
-#define SECOND 1000000000ull
 #define LIMIT 100000 // Packets in a window, or in a quota.
 #define BURST 100 // Tokens in a full bucket.
 
 volatile const __u64 window_ns = 3 * SECOND;
 volatile const __u64 token_ns = SECOND / 100;
 volatile const __u32 ban_seconds = 3600;
-
-#define MAP(name, kind, value_type) \
-	struct { \
-		__uint(type, BPF_MAP_TYPE_##kind); \
-		__uint(max_entries, 10000); \
-		__type(key, __be32); \
-		__type(value, value_type); \
-	} name SEC(".maps")
-
-struct packet {
-	__be32 client, server;
-	__be16 client_port, server_port;
-	int offends;
-};
-
-#define PROGRAM(name) \
-	static __always_inline int filter_##name(struct packet *p); \
-	SEC("xdp") int on_##name(struct xdp_md *ctx) \
-	{ \
-		__u8 *data = (__u8 *)(long)ctx->data; \
-		if (data + 38 > (__u8 *)(long)ctx->data_end) \
-			return XDP_PASS; \
-		struct packet p = { *(__be32 *)(data + 26), *(__be32 *)(data + 30), *(__be16 *)(data + 34), \
-				    *(__be16 *)(data + 36), data[23] == IPPROTO_UDP }; \
-		return filter_##name(&p); \
-	} \
-	static __always_inline int filter_##name(struct packet *p)
 
 // Lists, which a tool writes.
 
@@ -81,6 +50,16 @@ PROGRAM(denied_hits)
 		return XDP_PASS;
 	++*hits;
 	return XDP_DROP;
+}
+
+// A list whose name and values do not say what it is.
+MAP(customers, HASH, __u32);
+PROGRAM(customers)
+{
+	__be32 client = p->client;
+	__u32 *reason = bpf_map_lookup_elem(&customers, &client);
+
+	return reason && *reason ? XDP_DROP : XDP_PASS;
 }
 
 // Timed bans. The value has the end of the ban.
@@ -219,6 +198,21 @@ PROGRAM(quotas)
 	return XDP_PASS;
 }
 
+// The same in an LRU map, where the user must choose the sum.
+MAP(quotas_lru, LRU_HASH, struct quota);
+PROGRAM(quotas_lru)
+{
+	__be32 client = p->client;
+	struct quota first = { 1, LIMIT }, *q = bpf_map_lookup_elem(&quotas_lru, &client);
+
+	if (!q) {
+		bpf_map_update_elem(&quotas_lru, &client, &first, BPF_NOEXIST);
+		return XDP_PASS;
+	}
+	__sync_fetch_and_add(&q->used, 1);
+	return q->used > q->allowed ? XDP_DROP : XDP_PASS;
+}
+
 // Rate limits in fixed windows.
 
 struct window {
@@ -297,5 +291,3 @@ PROGRAM(flows)
 	bpf_map_update_elem(&flows, &key, &now, BPF_ANY);
 	return XDP_PASS;
 }
-
-char LICENSE[] SEC("license") = "GPL";
