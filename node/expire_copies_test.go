@@ -28,6 +28,9 @@ func newInnerMaps(t *testing.T, kind string, adjust func(*nodetest.Host)) *untim
 		m := &h.Config.Maps[0]
 		m.Target, m.Fields, m.Expire, m.Refresh = "/outer/*", "value[0:8]: "+kind, untimedExpire, untimedRefresh
 		adjust(h)
+		if m.Target == "/outer/*" {
+			m.Inner = "same"
+		}
 		h.Up()
 		c.hosts = append(c.hosts, h)
 	}

@@ -31,9 +31,9 @@ type unshared struct {
 
 	local  bool // local is true if the configuration declares the map local.
 	filled bool // filled is true if programs insert elements, which may then be sessions.
-	// risky is true if programs insert elements or may allocate ports from the map. Declaring such
-	// a map local could break connections, so the declaration counts only if the user marks it as
-	// confirmed.
+	// risky is true if programs insert elements, may allocate ports from the map, or ask it before a
+	// replicated list. Declaring such a map local could break connections, so the declaration counts
+	// only if the user marks it as confirmed.
 	risky  bool
 	share  string // share is the configuration line that replicates the map, or "" if that is impossible or unsafe.
 	before string // before is the step that the operator must take before the agent can open the map.
@@ -140,7 +140,7 @@ func (s Setup) inspect(ctx context.Context, m unshared, inner []uint32, sessions
 	key, value := table.Layouts()
 	shape = table.Shape()
 	d, _ := s.Kernel.Describe(here)
-	if d.Frozen || shape.IsArray() || shape.IsPerCPU() || sample.HasTimer(value) || advisor.HostLocalMember(key) != "" || len(inner) > 0 && !option.CanBeInner(shape.Type) {
+	if d.Frozen || shape.IsArray() || shape.IsPerCPU() || sample.HasTimer(value) || sample.HasHostKey(key) || len(inner) > 0 && !option.CanBeInner(shape.Type) {
 		return shape, ""
 	}
 	if !sessions && table.Scan(ctx, func(_, _ []byte, n int) error {
@@ -155,6 +155,16 @@ func (s Setup) inspect(ctx context.Context, m unshared, inner []uint32, sessions
 		target += ", name: " + m.Name
 	}
 	return shape, "{target: " + target + ", deletes: newest}"
+}
+
+// shareInner returns the remedy for an unreplicated map of maps. The line "share" is no answer by
+// itself, because only the user knows whether the inner maps may become one.
+func (s Setup) shareInner(share string) string {
+	remedy := "add '" + share + "' to the maps"
+	if !s.opensByID() {
+		remedy += ", and restart the agents with CAP_SYS_ADMIN, which a map of maps needs"
+	}
+	return remedy + ". In that item, " + option.InnerChoice
 }
 
 func localLine(target string, confirmed bool) string {
@@ -193,6 +203,7 @@ func (r *Result) account(ctx context.Context, in reach, replicated, allocators [
 	// one, an unreplicated map with sessions gets only a question, and does not count as harmful.
 	profiled := !slices.ContainsFunc(s.Maps, func(m Map) bool { return !m.HasBuiltInProfile() })
 	isOther := func(id uint32) bool { return !slices.Contains(known, id) }
+	gates := advisor.Gates(in.programs, uses)
 	for _, pm := range in.sorted() {
 		m := unshared{ProgramMap: pm, pins: pins()[pm.ID], uses: sample.UsesOf(uses, pm.ID)}
 		m.filled = m.hasElements() && !strings.HasSuffix(m.Type, "array") && sample.Inserts(m.uses)
@@ -201,15 +212,16 @@ func (r *Result) account(ctx context.Context, in reach, replicated, allocators [
 		shape, share := s.inspect(ctx, m, in.inner[m.ID], sessions)
 		m.numbers, m.share, m.carried = s.numbersOf(m), share, s.carriedBytes(m, shape, uses)
 		m.before = s.pinFirst(m.ID, m.Name, m.target())
-		if len(in.inner[m.ID]) > 0 && share != "" && !s.opensByID() {
-			m.before = "add '" + share + "' to the maps, and restart the agents with CAP_SYS_ADMIN, which a map of maps needs"
+		if len(in.inner[m.ID]) > 0 && share != "" {
+			m.before = s.shareInner(share)
 		}
 		allocates, free := advisor.SuspectAllocator(m.target(), m.Type, m.uses)
 		takesFree := m.Type == mapwatch.TypeArray || mapwatch.IsFreeList(m.Type)
 		if m.before != "" && allocates != "" && takesFree {
 			free = "if the map allocates ports or addresses, it needs the option free. For that, " + m.before
 		}
-		m.risky = m.filled || allocates != ""
+		gated := s.gated(m, gates)
+		m.risky = m.filled || allocates != "" || len(gated) > 0
 		m.needed = sessions || allocates != "" || share != "" && sample.Inserts(m.uses) && !sample.IsStatistics(m.title())
 		excluded := slices.ContainsFunc(m.pins, s.excludes)
 		m.local = s.Local.Confirms(m.Name, m.pins) || (excluded || s.Local.Has(m.Name, m.pins)) && !m.risky ||
@@ -222,6 +234,10 @@ func (r *Result) account(ctx context.Context, in reach, replicated, allocators [
 		case m.isOutputOrCode(), !code.Affects(uses, m.ID), advisor.IsScratch(shape, m.uses):
 		case m.local, m.selects:
 			r.others = append(r.others, m)
+		case len(gated) > 0:
+			for _, f := range gated {
+				r.add(f)
+			}
 		case m.risky && !m.filled:
 			r.add(m.question(free, "is not replicated, and %s", allocates))
 		case changesDecisions(m.uses):
@@ -235,7 +251,7 @@ func (r *Result) account(ctx context.Context, in reach, replicated, allocators [
 			}
 			r.add(f)
 		case !m.hasElements():
-			r.add(m.question("", "refers to objects of this host, or has no keys, so it cannot be compared with that of another host"))
+			r.add(m.question(s.slotsRemedy(m), "refers to objects of this host, or has no keys, so it cannot be compared with that of another host"))
 		default:
 			r.others = append(r.others, m)
 		}
