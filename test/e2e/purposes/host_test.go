@@ -143,6 +143,12 @@ func addRule(f filter, client uint32) {
 	}
 }
 
+func addReason(f filter, client uint32) {
+	if err := f.table.Put(f.key(client), 1000+client); err != nil {
+		f.t.Errorf("%s: %v", f.pin, err)
+	}
+}
+
 func addEnd(f filter, client uint32) {
 	var now unix.Timespec
 	_ = unix.ClockGettime(unix.CLOCK_MONOTONIC, &now) // This clock always exists.

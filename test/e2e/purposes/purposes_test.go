@@ -16,6 +16,7 @@ import (
 	"go.yaml.in/yaml/v4"
 	"golang.org/x/sys/unix"
 
+	"github.com/mapgossip/mapgossip/node/status"
 	"github.com/mapgossip/mapgossip/test/agenttest"
 	"github.com/mapgossip/mapgossip/test/need"
 )
@@ -27,10 +28,11 @@ type form struct {
 	add     func(f filter, client uint32) // add is nil if any packet adds its client.
 	wants   []step
 	// ofSuggest and ofStatus are the kind that the owner picks where that command offers a choice.
-	// Without a pick, the advice must be right as it is. The test waits for the pick of status.
+	// Without a pick, the file of suggest must be right as it is, and so must the first choice of status.
 	ofSuggest, ofStatus string
 	says                string // Both commands must say this.
-	needsCode           bool   // needsCode is true if only the code shows the purpose, so status is not asked.
+	plain               bool   // plain is true if the map is right without options. All others must be held back.
+	owners              bool   // owners is true if only the host that uses an element may delete it.
 }
 
 func (f form) name() string {
@@ -47,28 +49,30 @@ const (
 )
 
 var forms = []form{
-	{table: "blocklist", add: addRule, wants: unbanHolds},
-	{table: "networks", add: addRule, wants: unbanHolds},
+	{table: "blocklist", add: addRule, wants: unbanHolds, plain: true},
+	{table: "networks", add: addRule, wants: unbanHolds, plain: true},
+	{table: "customers", add: addReason, wants: unbanHolds, plain: true},
 	{table: "denied_hits", add: addRule, wants: unbanHolds, ofStatus: own},
 	{table: "offenders", add: offend, wants: unbanHolds},
 	{table: "offenders", untyped: true, add: offend, wants: unbanHolds},
 	{table: "penalties", add: offend, wants: unbanHolds, ofStatus: own},
 	{table: "suspended", add: addEnd, wants: unbanHolds},
 	{table: "logins", says: "keep its bans in a map of their own"},
-	{table: "senders", wants: oneTotal, ofSuggest: sum, ofStatus: sum},
-	{table: "senders", untyped: true, wants: oneTotal, ofSuggest: sum, ofStatus: sum},
-	{table: "senders_lru", wants: oneTotal, ofSuggest: sum, ofStatus: sum},
-	{table: "senders_cpu", wants: oneTotal, ofSuggest: sum, ofStatus: sum},
-	{table: "subscribers", wants: oneTotal, ofSuggest: sum, ofStatus: sum},
-	{table: ".bss", wants: oneTotal, ofSuggest: sum, ofStatus: sum},
-	{table: "quotas", wants: oneLimit, ofStatus: sum},
-	{table: "quotas", untyped: true, wants: oneLimit, ofStatus: sum},
-	{table: "rates", wants: oneLimit, ofSuggest: window, ofStatus: window},
-	{table: "rates", untyped: true, wants: oneLimit, ofSuggest: window, ofStatus: window},
-	{table: "rates_lru", wants: oneLimit, ofSuggest: window, ofStatus: window},
-	{table: "buckets", wants: ownBuckets, ofStatus: own, says: "cannot share a token bucket"},
-	{table: "buckets", untyped: true, wants: ownBuckets, says: "cannot share a token bucket", needsCode: true},
-	{table: "flows", add: offend, wants: connectionMoves},
+	{table: "senders", wants: oneTotal, ofSuggest: sum},
+	{table: "senders", untyped: true, wants: oneTotal, ofSuggest: sum},
+	{table: "senders_lru", wants: oneTotal, ofSuggest: sum},
+	{table: "senders_cpu", wants: oneTotal, ofSuggest: sum},
+	{table: "subscribers", wants: oneTotal, ofSuggest: sum},
+	{table: ".bss", wants: oneTotal, ofSuggest: sum},
+	{table: "quotas", wants: oneLimit},
+	{table: "quotas", untyped: true, wants: oneLimit},
+	{table: "quotas_lru", wants: oneLimit, ofSuggest: sum},
+	{table: "rates", wants: oneLimit, ofSuggest: window},
+	{table: "rates", untyped: true, wants: oneLimit, ofSuggest: window},
+	{table: "rates_lru", wants: oneLimit, ofSuggest: window},
+	{table: "buckets", wants: ownBuckets, says: "cannot share a token bucket"},
+	{table: "buckets", untyped: true, wants: ownBuckets, says: "cannot share a token bucket"},
+	{table: "flows", add: offend, wants: connectionMoves, owners: true},
 }
 
 // step is repeated until it returns true. The agents settle between two steps.
@@ -123,7 +127,7 @@ var (
 )
 
 // TestAdvice gets the advice of both commands for all forms at once, and then runs both sets of
-// advice on one pair of agents.
+// advice on one pair of agents. The advice of status is the text of a hold, or else no option at all.
 func TestAdvice(t *testing.T) {
 	need.Root(t)
 	spec := compile(t, "testdata/programs.c")
@@ -140,7 +144,7 @@ func TestAdvice(t *testing.T) {
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer stop()
-	running.Go(func() { sendTraffic(ctx, alone, plain[0], plain[1]) })
+	running.Go(func() { sendTraffic(ctx, alone) })
 	items := slices.Concat(askSuggest(t, alone), askStatus(t, first[0], plain[0]))
 	stop()
 	first[0].Stop(t)
@@ -157,11 +161,14 @@ func TestAdvice(t *testing.T) {
 		items[at].Options["name"] = []string{"suggest_", "status_"}[at/len(forms)] + forms[at%len(forms)].name()
 	}
 	pair := startPair(t, hosts, items)
+	for name, text := range holdsOf(t, pair[0]) {
+		t.Fatalf("%s follows the advice, and yet: %s", name, text)
+	}
 	for number := range unbanHolds { // No owner wants more steps.
 		settle(t, pair)
 		waitFor(t, len(items), func(at int) string {
-			f, byStatus := forms[at%len(forms)], at >= len(forms)
-			if number >= len(f.wants) || (byStatus && f.needsCode) || f.wants[number].try(f, hosts[0][at], hosts[1][at]) {
+			f := forms[at%len(forms)]
+			if number >= len(f.wants) || f.wants[number].try(f, hosts[0][at], hosts[1][at]) {
 				return ""
 			}
 			return fmt.Sprintf("%s, with %v", f.wants[number].what, items[at])
@@ -190,17 +197,15 @@ func waitFor(t *testing.T, n int, try func(at int) string) {
 }
 
 // sendTraffic lets a few clients send all the time. Where the owner adds clients, more of them come.
-func sendTraffic(ctx context.Context, hosts ...[]filter) {
+func sendTraffic(ctx context.Context, filters []filter) {
 	const steady = 8
 	for round := uint32(0); ctx.Err() == nil; round++ {
-		for _, filters := range hosts {
-			for at, f := range filters {
-				if add := forms[at].add; add != nil && (round < steady || round%4 == 0) {
-					add(f, round)
-				}
-				for client := range uint32(steady) {
-					f.send(client, unix.IPPROTO_TCP, 1)
-				}
+		for at, f := range filters {
+			if add := forms[at].add; add != nil && (round < steady || round%4 == 0) {
+				add(f, round)
+			}
+			for client := range uint32(steady) {
+				f.send(client, unix.IPPROTO_TCP, 1)
 			}
 		}
 		time.Sleep(100 * time.Millisecond)
@@ -219,13 +224,13 @@ func firstItem(f filter) item {
 // offeredField matches a line of the option fields that some advice offers.
 var offeredField = regexp.MustCompile(`'(value\S*): ([^']+)'`)
 
-// pick takes the lines of one kind that some advice offers, and reports whether there was any.
-func (it item) pick(advice, kind string) (picked bool) {
+// pick takes the lines of one kind that some advice offers.
+func (it item) pick(advice, kind string) {
 	for _, line := range offeredField.FindAllStringSubmatch(advice, -1) {
 		if kind == "" || !strings.HasPrefix(line[2], kind) {
 			continue
 		}
-		it.Fields[line[1]], picked = line[2], true
+		it.Fields[line[1]] = line[2]
 		if start, is := strings.CutPrefix(line[2], window+" "); is {
 			delete(it.Fields, start)
 			delete(it.Fields, "value."+start)
@@ -234,7 +239,31 @@ func (it item) pick(advice, kind string) (picked bool) {
 			it.Options["percpu"] = "sum"
 		}
 	}
-	return picked
+}
+
+// offeredOption matches an option that a sentence of a hold offers.
+var offeredOption = regexp.MustCompile(`with the option '(\S+): ([^']+)'`)
+
+// follow pastes the lines of a hold. Of several choices it takes the first, unless a later one has
+// the kind that the owner wants.
+func (it item) follow(hold, kind string) {
+	var taken []string
+	for sentence := range strings.SplitSeq(hold, ". ") {
+		switch {
+		case !strings.HasPrefix(sentence, "Or, "):
+			taken = append(taken, sentence)
+		case kind != "" && strings.Contains(sentence, ": "+kind):
+			taken[len(taken)-1] = sentence
+		}
+	}
+	for _, sentence := range taken {
+		for _, line := range offeredField.FindAllStringSubmatch(sentence, -1) {
+			it.Fields[line[1]] = line[2]
+		}
+		for _, line := range offeredOption.FindAllStringSubmatch(sentence, -1) {
+			it.Options[line[1]] = line[2]
+		}
+	}
 }
 
 // askSuggest returns the item that suggest prints for each map, with the owner's pick.
@@ -263,6 +292,9 @@ func askSuggest(t *testing.T, filters []filter) []item {
 			it.pick(sentences, f.ofSuggest)
 			items[at] = it
 			undoesDeletes := it.Options["deletes"] != "" || it.Options["idle-timeout"] != ""
+			if undoesDeletes != f.owners {
+				t.Errorf("%s has the options %v", f.name(), it.Options)
+			}
 			if undoesDeletes && !strings.Contains(sentences, "'mapgossip delete'") {
 				t.Errorf("with the options for %s, the agent undoes deletes, and no question says so", f.name())
 			}
@@ -272,44 +304,30 @@ func askSuggest(t *testing.T, filters []filter) []item {
 	return items
 }
 
+// holdsOf returns the text of each hold, by the name of the map.
+func holdsOf(t *testing.T, a agent) map[string]string {
+	var s status.Status
+	check(t, a.Get("/v1/status", &s))
+	holds := make(map[string]string)
+	for _, m := range s.Maps {
+		if m.Hold != nil {
+			holds[m.Name] = m.Error
+		}
+	}
+	return holds
+}
+
 // askStatus returns an item for each map with what an agent without options advises.
-func askStatus(t *testing.T, a agent, filters []filter) []item {
-	var status struct {
-		Unshared []string
-		Maps     []struct {
-			Name        string
-			NeedsFields string `json:"needs_fields"`
+func askStatus(t *testing.T, a agent, filters []filter) (items []item) {
+	holds := holdsOf(t, a)
+	for at, f := range forms {
+		text, held := holds[f.name()]
+		if held == f.plain || !strings.Contains(text, f.says) {
+			t.Errorf("%s is held back: %v, and status should say %q: %s", f.name(), held, f.says, text)
 		}
+		it := firstItem(filters[at])
+		it.follow(text, f.ofStatus)
+		items = append(items, it)
 	}
-	items := make([]item, len(forms))
-	adviceOn := func(at int) (advice string, picked bool) {
-		f := forms[at]
-		items[at] = firstItem(filters[at])
-		for _, m := range status.Maps {
-			for line := range strings.SplitSeq(m.NeedsFields, ", ") {
-				if name, kind, is := strings.Cut(line, ": "); is && m.Name == f.name() {
-					items[at].Fields[name] = kind
-				}
-			}
-		}
-		for _, line := range status.Unshared {
-			if strings.HasPrefix(line, "map "+f.name()+": ") {
-				advice += line + "\n"
-			}
-		}
-		return advice, items[at].pick(advice, f.ofStatus)
-	}
-	waitFor(t, 1, func(int) (missing string) {
-		status.Maps = nil
-		check(t, a.Get("/v1/status", &status))
-		for at, f := range forms {
-			advice, picked := adviceOn(at)
-			if !f.needsCode && (picked != (f.ofStatus != "") || !strings.Contains(advice, f.says)) {
-				missing += fmt.Sprintf("advice for %s that offers %q and says %q: %s\n", f.name(), f.ofStatus, f.says, advice)
-			}
-		}
-		return missing
-	})
-	t.Logf("status:\n%s\n%v", strings.Join(status.Unshared, "\n"), status.Maps)
 	return items
 }
