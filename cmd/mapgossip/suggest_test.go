@@ -50,9 +50,9 @@ func TestSuggest(t *testing.T) {
 		stdout   string
 		stderr   string
 	}{
-		{2, nil, "table", `\nmaps:\n  # conntrack is shared \(2 elements and 0 changes were seen\)\.\n(  #.*\n)*  # Question: 2 elements cannot prove anything.*\n(  #.*\n)*  - target: .*\n(    # .*\n)+    deletes: newest\n$`, `^mapgossip: the file has \d open questions?:`},
+		{2, nil, "table", `\nmaps:\n  # conntrack is shared \(2 elements and 0 changes were seen\)\.\n(  #.*\n)*  # Question: 2 elements cannot prove anything.*\n(  #.*\n)*  - target: .*\n$`, `^mapgossip: the file has \d open questions?:`},
 		{40, nil, "json", `(?s)"fields": \[\],.*'value\[8:16\]: same' for an identifier, or 'value\[8:16\]: time' for a timestamp`, `^$`},
-		{40, stores, "table", `(?s)Question: no element was added.*--for.*  - target: /sys/fs/bpf/conntrack\n    fields:\n      # A guess.*'value\[8:16\]: same'.*\n      value\[8:16\]: time\n.*    deletes: newest\n$`, `open question`},
+		{40, stores, "table", `(?s)Question: no element was added.*--for.*  - target: /sys/fs/bpf/conntrack\n    fields:\n      # A guess.*'value\[8:16\]: same'.*\n      value\[8:16\]: time\n$`, `open question`},
 		{40, stores, "json", `"name": "value\[8:16\]",\n      "kind": "time",\n      "sure": false,`, `^$`},
 	} {
 		fill(test.elements)
@@ -120,8 +120,8 @@ func suggestPerCPU(t *testing.T) {
 	if len(f.Faults) > 0 || len(f.Maps) != 1 || f.Maps[0].PerCPU != "same" || f.Maps[0].Fields != "value[0:8]: local bits 6-63\n" {
 		t.Errorf("the agent takes it as %+v, faults %v:\n%s%s", f.Maps, f.Faults, &stdout, &stderr)
 	}
-	if f.Maps[0].Deletes != node.DeletesNewest {
-		t.Errorf("fields alone let other hosts delete what is in use: %s", &stdout)
+	if f.Maps[0].Deletes != "" {
+		t.Errorf("the agent would undo an operator's delete of a rule: %s", &stdout)
 	}
 }
 

@@ -12,6 +12,9 @@
 // Steps 2 and 3 use no clock or file. Start reading at propose, which lists the passes. Package
 // sample infers what the bytes of a map mean; this package turns those conclusions into options.
 //
+// An agent holds a map back while [Prove] finds bytes for which [Hold] finds no field (proof.go,
+// choice.go). A late pass of propose applies both to each proposal (declare.go).
+//
 // The agent accepts every proposed configuration. Whatever the advisor cannot decide becomes a question
 // for the user, which names the observation that would answer it. [Findings] lists the questions.
 //
