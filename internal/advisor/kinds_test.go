@@ -76,6 +76,19 @@ func TestSuggestInner(t *testing.T) {
 	}
 }
 
+// TestSuggestInnerByCode covers a program that names an inner map directly. An agent reads that
+// program, too.
+func TestSuggestInnerByCode(t *testing.T) {
+	kernel := fake.NewKernel(nil)
+	inner := kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/cpu0", ValueBytes: 16})
+	inner.SetUses(storesNow)
+	kernel.SetInner("/sys/fs/bpf/nat/flows", inner)
+	all, err := Suggest(t.Context(), outerPins{kernel}, hosttest.View(), []string{"/sys/fs/bpf/nat/flows"}, "", time.Millisecond)
+	if err != nil || all[0].Fields != "value[8:16]: time" {
+		t.Errorf("got %+v, %v", all, err)
+	}
+}
+
 // unscanned is a kernel that fails the test if a map is scanned.
 type unscanned struct {
 	mapwatch.Kernel
