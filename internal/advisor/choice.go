@@ -38,6 +38,10 @@ type decision []choice
 // sentences returns one sentence for each choice. The further choices of a decision begin with "Or".
 func (h hold) sentences() string {
 	var all []string
+	h, replaced := h.reopenStarts()
+	if len(replaced) > 0 {
+		all = append(all, "First remove the line for "+h.names(replaced))
+	}
 	for _, d := range h.decisions() {
 		for i, c := range d {
 			text := c.purpose + ", write " + c.lines()
@@ -54,6 +58,29 @@ func (h hold) sentences() string {
 		all = append(all, "Note that "+h.names(ends)+liftable+": "+ownMap)
 	}
 	return strings.Join(all, ". ")
+}
+
+// reopenStarts returns the hold without the configured Time fields that may belong to one rate limit
+// with an open counter, and the proofs that these fields have answered. The lines of a limit take
+// their place.
+func (h hold) reopenStarts() (_ hold, replaced []Proof) {
+	without := h
+	for _, p := range h.answered {
+		isTime := func(f schema.Field) bool {
+			return f.Kind == schema.Time && sample.Overlap(h.samples, f, p.field(h.samples))
+		}
+		if p.Starts && slices.ContainsFunc(h.config.FieldList, isTime) {
+			without.config.FieldList = slices.DeleteFunc(slices.Clone(without.config.FieldList), isTime)
+			replaced = append(replaced, p)
+		}
+	}
+	without.open = slices.Concat(h.open, replaced)
+	counters := ofNature(h.open, sample.IsCounter)
+	hasLimit := slices.ContainsFunc(counters, func(p Proof) bool { return p.Decides })
+	if !hasLimit || without.limitDecision(replaced, counters) == nil {
+		return h, nil
+	}
+	return without, replaced
 }
 
 // decisions returns what the user must decide. Each open proof belongs to one decision.

@@ -160,6 +160,21 @@ func TestSentences(t *testing.T) {
 	}
 }
 
+// TestWindowWithDeclaredStart covers a user who has declared only the time. The sum of a plain counter
+// would be wrong for the window.
+func TestWindowWithDeclaredStart(t *testing.T) {
+	m := mapWith(mapwatch.TypeHash, "n", "t")
+	config := option.Parse(configOf(m, option.MapOptions{Fields: "value.t: time"}))
+	starts := usesOf(secondWord, code.StoresClock, code.ComparesClock)
+	f, _ := Hold(m, config, Prove(m, "", slices.Concat(usesOf(firstWord, code.Adds, code.StoresNever, code.Reads), starts)))
+	if !strings.Contains(f.Remedy, "First remove the line for value.t. ") || !strings.Contains(f.Remedy, "'value.n: count since t'") || strings.Contains(f.Remedy, "count up") {
+		t.Errorf("of a window: %s", f)
+	}
+	if f, _ = Hold(m, config, Prove(m, "", slices.Concat(usesOf(firstWord, code.Adds), starts))); strings.Contains(f.Remedy, "value.t") {
+		t.Errorf("of a statistic: %s", f)
+	}
+}
+
 // TestMoreCountersThanSums checks that the limit is among the counters that get a sum.
 func TestMoreCountersThanSums(t *testing.T) {
 	var names []string

@@ -88,17 +88,19 @@ func Hold(m TypedMap, c option.Parsed, proofs []Proof) (f status.Finding, held b
 		Remedy:   "add lines to its fields on all hosts, and reload. " + h.sentences()}, true
 }
 
-// hold is a configured map with the proofs that no field answers. The map is held back if there are any.
+// hold is a configured map with its proofs. The map is held back while any is open.
 type hold struct {
-	samples *sample.Watched
-	shape   mapwatch.Shape
-	config  option.Parsed
-	open    []Proof
+	samples  *sample.Watched
+	shape    mapwatch.Shape
+	config   option.Parsed
+	open     []Proof
+	answered []Proof
 }
 
 func newHold(w *sample.Watched, shape mapwatch.Shape, c option.Parsed, proofs []Proof) hold {
-	answered := func(p Proof) bool { return IsExempt(c) || sample.Declares(w, c.FieldList, p.member()) }
-	return hold{samples: w, shape: shape, config: c, open: slices.DeleteFunc(slices.Clone(proofs), answered)}
+	h := hold{samples: w, shape: shape, config: c}
+	h.answered, h.open = partition(proofs, func(p Proof) bool { return IsExempt(c) || sample.Declares(w, c.FieldList, p.member()) })
+	return h
 }
 
 // describe says what programs do with the bytes, in words that follow "programs".
