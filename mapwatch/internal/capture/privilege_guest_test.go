@@ -43,9 +43,9 @@ func TestWatchPrivileges(t *testing.T) {
 		capabilities []int
 		says         string
 	}{
-		{nil, "lacks CAP_BPF and CAP_PERFMON;"},
-		{[]int{unix.CAP_BPF}, "lacks CAP_PERFMON;"},
-		{[]int{unix.CAP_PERFMON}, "lacks CAP_BPF;"},
+		{nil, "lacks CAP_BPF and CAP_PERFMON ("},
+		{[]int{unix.CAP_BPF}, "lacks CAP_PERFMON ("},
+		{[]int{unix.CAP_PERFMON}, "lacks CAP_BPF ("},
 	} {
 		err := caps.With(t, watch, append(more, test.capabilities...)...)
 		if !errors.Is(err, mapwatch.ErrPermission) || !strings.Contains(err.Error(), test.says) {
