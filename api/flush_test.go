@@ -55,3 +55,16 @@ func TestLeaveWaitsForTheRead(t *testing.T) {
 		}
 	}
 }
+
+func TestLastOfLayoutLeavesOnlyByForce(t *testing.T) {
+	n := fake.Node{State: fake.Well()}
+	n.State.Maps[0].LastOfLayout = true
+	for target, want := range map[string]int{"/v1/leave": http.StatusConflict, "/v1/leave?force=1": http.StatusOK} {
+		left, w := false, httptest.NewRecorder()
+		s := NewServer(n, nil, func() { left = true }, Config{}, time.Now, slog.New(slog.DiscardHandler))
+		s.leaveNow(w, httptest.NewRequest(http.MethodPost, target, nil))
+		if w.Code != want || left != (want == http.StatusOK) {
+			t.Errorf("%s: left is %t, and the answer is %d %s", target, left, w.Code, w.Body)
+		}
+	}
+}

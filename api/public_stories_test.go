@@ -132,7 +132,6 @@ func enum(bytes int, names ...string) layout.Layout {
 func markedConversion(s *stage) {
 	a, b := s.pair()
 	for _, h := range s.hosts {
-		h.Config.Maps[0].Convert = "on"
 		pinStruct(h, enum(8, "PASS", "DROP"))
 	}
 	s.up(a, b)
@@ -156,6 +155,8 @@ func markedConversion(s *stage) {
 
 func markedLayouts(s *stage) {
 	a, b := s.pair()
+	a.Config.Maps[0].Convert = "off"
+	b.Config.Maps[0].Convert = "off"
 	pinStruct(a, enum(8, "PASS", "DROP"))
 	pinStruct(b, enum(8, "DROP", "PASS"))
 	s.up(a, b)

@@ -34,7 +34,7 @@ maps:
 #    group: nat          # maps of a group refer to each other: the one referred to comes first
 #    members: ["lb-*"]   # the node IDs of the members that should have this map; other members skip it. Default: all
 #  - target: /sys/fs/bpf/filter/rules
-#    convert: on         # keep the entries when the value's struct changes. Default: off
+#    convert: off        # your loader migrates the values when their struct changes. Default: on
 #  - target: /sys/fs/bpf/nat/bindings
 #    deletes: newest
 #    timer: 5m           # for values with a bpf_timer: your program's longest idle time. Default: off

@@ -140,6 +140,7 @@ func TestAnotherLayoutNamesLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, log := nodetest.New(t, 1, nodetest.LAN), new(sharedLog)
 		h := r.PrepareHost(0)
+		h.Config.Maps[0].Convert = "off"
 		h.Config.Logger = slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelWarn}))
 		want := func(warnings int) {
 			t.Helper()

@@ -5,16 +5,12 @@ keyring: /etc/mapgossip/keyring
 state-dir: /var/lib/mapgossip
 # The loader asks the agent here whether the maps are filled. Only root may read or write entries.
 http: 127.0.0.1:7947
-# With convert, the entries and the sums outlive a change of a struct.
 maps:
   - target: /sys/fs/bpf/quota/settings
-    convert: on
   - target: /sys/fs/bpf/quota/rules
     key: ipv4
-    convert: on
   - target: /sys/fs/bpf/quota/clients
     key: ipv4
-    convert: on
     loader: fresh # The loader never copies counters into a new map.
     fields:
       value.packets: count up

@@ -167,7 +167,7 @@ func TestRefusedLayouts(t *testing.T) {
 		want     string
 	}{
 		{of("a"), lru, "is of type lru_hash now"},
-		{Layout{MapType: "hash"}, of("a"), "the option was not on"},
+		{Layout{MapType: "hash"}, of("a"), "are unknown"},
 		{withKey(wide("x")), withKey(wide("x y")), "the key has changed"},
 		{withKey(wide("x y")), withKey(wide("y x")), "the key has changed"},
 		{withKey(record(field("x", unsigned(4)), field("pad", unsigned(4)))), withKey(wide("x")), "the key has changed"},

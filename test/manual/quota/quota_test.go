@@ -120,7 +120,7 @@ func TestGuides(t *testing.T) {
 	const guide, quotas = "docs/your-program.md", "docs/quotas.md"
 	maps := blocks(t, guide, "c", 2)[0]
 	// The timed bans are a map of their own, which the tests of the command put cover.
-	commands := slices.DeleteFunc(blocks(t, guide, "sh", 8), func(block string) bool { return strings.Contains(block, "put bans") })
+	commands := slices.DeleteFunc(blocks(t, guide, "sh", 7), func(block string) bool { return strings.Contains(block, "put bans") })
 	grown := strings.Replace(maps, "__u32 action;", "__u32 priority; __u32 action;", 1)
 	refused := strings.Replace(grown, "__u32 priority;", "__u32 zone; __u32 port;", 1)
 

@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
-# program.sh MAPGOSSIP OBJECT GROWN REFUSED START PUT CHECK FITZ DUMP LOAD REPLACE follows docs/your-program.md on three hosts.
+# program.sh MAPGOSSIP OBJECT GROWN REFUSED START PUT CHECK FITZ LOAD REPLACE follows docs/your-program.md on three hosts.
 # GROWN is OBJECT with another member in its rules, and REFUSED has a further one in its place, which
 # may be a rename. The script runs in the repository's root.
 . examples/cluster/hosts.sh
 cp "$2" /run/first.o
 cp "$3" /run/grown.o
 cp "$4" /run/refused.o
-hosts=(lb-1 lb-2 lb-3) key="key 203 0 113 7"
+hosts=(lb-1 lb-2 lb-3) key="key 203 0 113 7" dump=/var/lib/mapgossip/unconverted-rules.json
 
 # has HOST MAP JSON tests the value of the guide's address in a kernel map.
 has() { on "$1" "bpftool -j map lookup pinned /sys/fs/bpf/$2 $key | jq -e '.formatted.value == $3'"; }
@@ -60,17 +60,16 @@ on lb-3 "mapgossip put rules 203.0.113.7 action=2 --strict"
 upgrade lb-3 first grown
 only '{"priority": 0, "action": 2}'
 
-# The agents refuse the next change, so the entries move by dump and load.
+# The agents refuse the next change, so the entries move by their dumps.
 on lb-1 "mapgossip put rules 203.0.113.8 action=1 --wait 5m"
-on lb-1 "$9"
 upgrade lb-1 grown refused
-await on lb-1 "{ mapgossip status || true; } | grep 'were not converted'"
-on lb-1 "${10}"
+await on lb-1 "{ mapgossip status || true; } | grep 'were not converted' && test -e $dump"
+on lb-1 "$9"
 has lb-1 rules '{"zone": 0, "port": 0, "action": 2}'
 upgrade lb-2 grown refused
 await has lb-2 rules '{"zone": 0, "port": 0, "action": 2}'
 on lb-3 "mapgossip delete rules 203.0.113.8; mapgossip put rules 203.0.113.7 action=3"
-on lb-3 "$9"
 upgrade lb-3 grown refused
-on lb-3 "${11}"
+await on lb-3 "test -e $dump"
+on lb-3 "${10}"
 only '{"zone": 0, "port": 0, "action": 3}'
