@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/mapgossip/mapgossip/internal/convert"
+	"github.com/mapgossip/mapgossip/internal/phrase"
 	"github.com/mapgossip/mapgossip/internal/private"
 	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/node/status"
@@ -86,9 +87,12 @@ func (n *Node) unconverted(b *binding) (list status.Findings) {
 
 // remedy says how the entries of a former layout get into b. Any refusal can hide a rename.
 func (d *dumper) remedy(b *binding) string {
-	const adapt = "; first correct in the file what does not fit, such as the name of a struct member that was renamed"
+	adapt := "; first correct in the file what does not fit, such as the name of a struct member that was renamed"
+	if b.sides.types == "" {
+		adapt = "; first give the hex in the file the new layout"
+	}
 	if len(b.sides.Dumps) == 0 || !d.disk.inUse() {
-		return fmt.Sprintf("run '%s' here with a backup, or with the output of 'mapgossip dump %s -o json' on a host with the old layout", b.loadCommand("FILE"), b.Name) + adapt
+		return fmt.Sprintf("run '%s' here with a backup, or with the output of 'mapgossip dump %s -o json' on a host with the old layout", b.loadCommand("FILE"), phrase.Word(b.Name)) + adapt
 	}
 	var commands []string
 	for _, file := range b.sides.Dumps {
@@ -105,10 +109,11 @@ func (d *dumper) remedy(b *binding) string {
 func (b *binding) loadCommand(file string) string {
 	counters := schema.Describe(b.fields).Counters
 	hasWindows := slices.ContainsFunc(counters, func(c schema.DescribedCounter) bool { return c.Since })
+	command := "mapgossip load " + phrase.Word(b.Name) + " " + phrase.Word(file)
 	if len(counters) == 0 || hasWindows {
-		return fmt.Sprintf("mapgossip load %s %s", b.Name, file)
+		return command
 	}
-	return fmt.Sprintf("mapgossip load %s %s --counters", b.Name, file)
+	return command + " --counters"
 }
 
 // noteLoad records that a load has given b the entries that it is meant to have.

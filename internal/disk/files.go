@@ -2,6 +2,7 @@ package disk
 
 import (
 	"bufio"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -19,7 +20,11 @@ func (w *Writer) WithFiles(f func(Files)) {
 }
 
 // PathOf returns where people find a file of the directory.
-func (w *Writer) PathOf(name string) string { return filepath.Join(w.config.Path, name) }
+func (w *Writer) PathOf(name string) string {
+	path := filepath.Join(w.config.Path, name)
+	absolute, _ := filepath.Abs(path) // Without a working directory, the relative path is the best hint.
+	return cmp.Or(absolute, path)
+}
 
 // Names returns the names of all files in the directory.
 func (f Files) Names() ([]string, error) { return f.fs.List() }
