@@ -70,7 +70,7 @@ func (c *Checker) Faults() (faults []Diagnosis) {
 	members := c.cfg.Members()
 	callers := c.cfg.Network.Callers()
 	now := time.Now()
-	all := members
+	all := slices.Clone(members) // The next line filters in place.
 	members = expected(members)
 	stranger := unknownCaller(callers, members)
 
