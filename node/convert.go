@@ -96,8 +96,8 @@ func (cv *converter) begin(b *binding, f *formerMap, same bool) bool {
 // If the agent had not filled the kernel map yet, the entries win instead, as after a reboot.
 // formerMaps.inheritCounts takes care of the counts.
 func (cv *converter) beginInPlace(b *binding, f *formerMap) bool {
-	hasNewest := f.matchesKernel || f.Unfilled // Otherwise programs may have changed the map unseen.
-	if !hasNewest || !b.sides.convertible || f.Conversion.Types == "" {
+	hasNewest := f.MatchesKernel || f.Unfilled // Otherwise programs may have changed the map unseen.
+	if !hasNewest || !b.sides.convertible {
 		return false
 	}
 	if !slices.Equal(schema.Describe(*f.Fields).Translated, schema.Describe(b.fields).Translated) {
@@ -106,9 +106,9 @@ func (cv *converter) beginInPlace(b *binding, f *formerMap) bool {
 	}
 	unchanged := func(dst, old []byte) []byte { return append(dst, old...) }
 	b.conversion = &conversion{former: f, inPlace: true, transfers: []transfer{{from: f.formerStore, to: b, convert: unchanged}}}
-	b.State.BeginRestore(f.matchesKernel, f.Progress.Floor, b.Translation().WrittenEarlier()...)
+	b.State.BeginRestore(f.MatchesKernel, f.Progress.Floor, b.Translation().WrittenEarlier()...)
 	b.State.FirstRead.TakeAdded(f.Conversion.Added)
-	b.refills = !f.matchesKernel
+	b.refills = !f.MatchesKernel
 	if !f.Conversion.EvictedNone {
 		b.State.Capacity.MayHaveEvicted()
 	}

@@ -12,7 +12,8 @@ import (
 // A map is held back while its programs' code proves that bytes without a field have another meaning
 // on each host (proofs.go). A held map is an absentMap, so the agent neither sends nor writes it, and
 // the cluster does not count this member for it. Its last entries stay among the former maps, so the
-// end of the hold is like the return of a map that was taken out of the configuration.
+// end of the hold is like a restart (converter.beginInPlace), or else like the return of a map that
+// was taken out of the configuration.
 
 // holdError says why a map is held back, and how to end that.
 type holdError struct{ finding status.Finding }

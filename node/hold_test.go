@@ -3,6 +3,7 @@ package node_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"strings"
 	"testing"
@@ -308,5 +309,64 @@ func TestUnreadableCodeHoldsNothingBack(t *testing.T) {
 		nodetest.WantVerdicts(t, a, 0, "could not check")
 		declare(t, "value: same", a)
 		wantFinding(t, a.Member, status.CodeUnchecked, "")
+	})
+}
+
+// A hold loses no more than a stopped agent does.
+func TestEditsDuringHoldCount(t *testing.T) {
+	for _, line := range []string{"value: same", "value.hits: count up", "value.hits: local"} {
+		for _, restart := range []bool{false, true} {
+			t.Run(fmt.Sprint(line, ", restart ", restart), func(t *testing.T) {
+				nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
+					hosts := startConverting(t, 1, 2, mode)
+					a, b := hosts[0], hosts[1]
+					for key := 1; key <= 5; key++ {
+						a.write(key, map[string]uint64{"tenant": 1, "hits": 3})
+					}
+					nodetest.Pass(noticed)
+					counts := addsInPlace
+					counts.At = 8
+					a.Map.SetUses(counts)
+					nodetest.Pass(untilHeld)
+					b.remove(4)
+					nodetest.Pass(noticed)
+					b.Map.SetUses(counts)
+					nodetest.Pass(untilHeld)
+					wantHeld(t, b.Host, "value.hits: count", true)
+					a.add(1, "tenant", 8)
+					b.add(2, "tenant", 8)
+					b.remove(3)
+					for i := 0; restart && i < 2; i++ {
+						a.Down(false)
+						b.Down(true)
+						upAndSettle(a.Host, b.Host)
+					}
+					declare(t, line, a.Host, b.Host)
+					awaitGreen(t, hosts)
+					nodetest.Pass(noticed)
+					wantColumn(t, "tenant", map[int]uint64{1: 9, 2: 9, 5: 1}, a, b)
+				})
+			})
+		}
+	}
+}
+
+func TestCountsOfHoldAddToZero(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		hosts := startConverting(t, 1, 2)
+		a, b := hosts[0], hosts[1]
+		a.setTenant(1, 7)
+		nodetest.Pass(noticed)
+		counts := addsInPlace
+		counts.At = 8
+		a.Map.SetUses(counts)
+		b.Map.SetUses(counts)
+		nodetest.Pass(untilHeld)
+		a.add(1, "hits", 5)
+		b.add(1, "hits", 3)
+		declare(t, "value.hits: count up", a.Host, b.Host)
+		awaitGreen(t, hosts)
+		nodetest.Pass(noticed)
+		wantColumn(t, "hits", map[int]uint64{1: 8}, a, b)
 	})
 }
