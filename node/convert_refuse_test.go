@@ -319,11 +319,12 @@ func TestNewClusterWaitsForNoLayout(t *testing.T) {
 	}
 }
 
-// While all layouts agree, the default collects a tombstone when convert=off does.
+// While all layouts agree, the default collects a tombstone when convert=off does. The host is alone,
+// because the exchange of watermarks would add a random delay.
 func TestDefaultHoldsNoTombstone(t *testing.T) {
 	lifetime := func(convert string) (d time.Duration) {
 		synctest.Test(t, func(t *testing.T) {
-			h := startConverting(t, 1, 2, func(c *node.Config) { c.Maps[0].Convert = convert })[0]
+			h := startConverting(t, 1, 1, func(c *node.Config) { c.Maps[0].Convert = convert })[0]
 			h.setTenant(1, 7)
 			nodetest.Pass(h.Config.TombstoneMinAge)
 			h.remove(1)
@@ -337,7 +338,35 @@ func TestDefaultHoldsNoTombstone(t *testing.T) {
 		})
 		return d
 	}
-	if on, off := lifetime(""), lifetime("off"); on > off+time.Second {
+	if on, off := lifetime(""), lifetime("off"); on != off {
 		t.Errorf("a tombstone stays for %v, and with convert=off for %v", on, off)
 	}
+}
+
+// The entries of a saved dump keep their versions, so that a late load undoes nothing.
+func TestSavedDumpLosesToLaterChanges(t *testing.T) {
+	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
+		hosts := startConverting(t, 1, 2, mode)
+		a, b := hosts[0], hosts[1]
+		for key := 1; key <= 5; key++ {
+			b.setTenant(key, 7)
+		}
+		nodetest.Pass(noticed)
+		a.upgrade(renamedStruct)
+		b.remove(1)
+		b.setTenant(2, 8)
+		nodetest.Pass(3 * a.Config.TombstoneMinAge)
+		a.loadDump(dumpFile, "customer", node.LoadOptions{})
+		a.remove(3)
+		a.write(4, map[string]uint64{"customer": 9})
+		nodetest.Pass(3 * a.Config.TombstoneMinAge)
+		b.upgrade(renamedStruct)
+		b.loadDump(dumpFile, "customer", node.LoadOptions{})
+		awaitGreen(t, hosts)
+		wantColumn(t, "customer", map[int]uint64{2: 8, 4: 9, 5: 7}, a, b)
+
+		// A correction of the file counts, because nobody has changed that entry since.
+		corrected := bytes.ReplaceAll(b.Disk.Files()[dumpFile], []byte("tenant"), []byte("port"))
+		wrote(t, "changed=2")(b.Load(t.Context(), "flows", bytes.NewReader(corrected), node.LoadOptions{}))
+	})
 }

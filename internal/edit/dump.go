@@ -25,6 +25,7 @@ type dumpedEntry struct {
 
 	Time    dumpedTime `json:"time"`
 	Expires dumpedTime `json:"expires"`
+	savedVersion
 }
 
 // dumpedTime is zero for anything but a time, because releases have loaded dumps without reading it.
@@ -63,6 +64,9 @@ func (l *list) addDumpedJSON(text []byte, fingerprint string, line int) error {
 		if !bytes.Contains(text, []byte(`"map"`)) {
 			err = fmt.Errorf("%w; if the file is typed JSON, add --typed (typed=1)", err)
 		}
+		return fmt.Errorf("key %q: %w", keytext.Shorten(e.Key), err)
+	}
+	if err := l.noteVersion(e.savedVersion, time.Time(e.Time)); err != nil {
 		return fmt.Errorf("key %q: %w", keytext.Shorten(e.Key), err)
 	}
 	l.noteLifetime(Lifetime{Written: time.Time(e.Time), Expires: time.Time(e.Expires)})

@@ -227,6 +227,7 @@ func (m *Map) write(ctx context.Context, l *list, o Options) (Report, error) {
 		report: Report{Map: m.Name, Keys: l.len(), OtherFamily: l.otherFamily, Excepted: l.excepted, Warnings: l.doubts.String(), DryRun: o.DryRun, Partial: true}}
 	var err error
 	if o.Replace {
+		clear(l.versions) // The file is to win.
 		if err = w.deleteUnlisted(ctx); err == nil {
 			err = w.zeroUnlisted(ctx)
 		}
@@ -239,6 +240,7 @@ func (m *Map) write(ctx context.Context, l *list, o Options) (Report, error) {
 	if err != nil {
 		return w.report, fmt.Errorf("map %s: the write is incomplete, and can be repeated: %w", m.Name, err)
 	}
+	w.warnOfOutdated()
 	w.report.Partial = false
 	return w.report, nil
 }

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/internal/keytext"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/schema"
@@ -46,7 +47,8 @@ type list struct {
 	members, except prefixSet
 	wide            widePrefixes
 	doubts          doubts
-	unexplained     map[int]time.Time // unexplained has the input of checkExpires, by the key's index.
+	unexplained     map[int]time.Time    // unexplained has the input of checkExpires, by the key's index.
+	versions        map[int]crdt.Version // versions has those that the entries of a saved dump keep, by the key's index.
 
 	counters      []schema.Counter
 	setsCounters  bool // setsCounters is Options.Counters.
@@ -78,6 +80,7 @@ func (l *list) clear() {
 	l.valueOf = l.valueOf[:0]
 	l.lines = l.lines[:0]
 	clear(l.index)
+	clear(l.versions)
 }
 
 func (l *list) len() int { return len(l.lines) }

@@ -18,9 +18,10 @@ type writer struct {
 	// onlyRenews leaves out each write that would change the content of the map.
 	onlyRenews bool
 
-	report  Report
-	written []crdt.Slot // written holds the entries of the current iteration.
-	err     error
+	report   Report
+	written  []crdt.Slot // written holds the entries of the current iteration.
+	err      error
+	outdated int // outdated counts the entries of a saved dump that have lost to later changes.
 }
 
 // deleteUnlisted deletes the entries whose keys the list lacks.
@@ -83,6 +84,10 @@ func (w *writer) renewRest(ctx context.Context) error {
 func (w *writer) writeListed(ctx context.Context) error {
 	return w.each(ctx, w.list.len(), func(it Iteration, i int) {
 		w.list.prefetch(it.State, i)
+		if version, keeps := w.list.versions[i]; keeps {
+			w.restoreKey(it, w.list.key(i), w.list.valueAt(i), version)
+			return
+		}
 		w.writeKey(it, w.list.key(i), w.list.valueAt(i))
 	})
 }
@@ -117,7 +122,10 @@ func (w *writer) each(ctx context.Context, n int, f func(it Iteration, i int)) e
 }
 
 // writeKey writes one key, and counts the effect. A nil value is a delete.
-func (w *writer) writeKey(it Iteration, key, value []byte) {
+func (w *writer) writeKey(it Iteration, key, value []byte) { w.writeAs(it, key, value, crdt.Version{}) }
+
+// writeAs is writeKey with a version. The zero value stands for a new one.
+func (w *writer) writeAs(it Iteration, key, value []byte, version crdt.Version) {
 	c := w.list.contentOf(value)
 	numbers := w.list.numbers(value)
 	if w.onlyRenews {
@@ -136,7 +144,7 @@ func (w *writer) writeKey(it Iteration, key, value []byte) {
 	if w.onlyRenews && it.State.PreviewEdit(key, c) != reconcile.EffectRenewed {
 		return
 	}
-	slot, effect, err := it.State.Edit(key, c, it.Wall, it.Now)
+	slot, effect, err := editAs(it, key, c, version)
 	if err != nil {
 		w.err = err
 		return
@@ -146,4 +154,11 @@ func (w *writer) writeKey(it Iteration, key, value []byte) {
 		it.Counts.Set(key, numbers, it.Wall)
 	}
 	w.written = append(w.written, slot)
+}
+
+func editAs(it Iteration, key []byte, c reconcile.Content, version crdt.Version) (crdt.Slot, reconcile.Effect, error) {
+	if version == (crdt.Version{}) {
+		return it.State.Edit(key, c, it.Wall, it.Now)
+	}
+	return it.State.EditAs(key, c, version, it.Now)
 }

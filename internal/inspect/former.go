@@ -26,8 +26,15 @@ func NewFormer(mapName string, key, value layout.Layout, fields string) *Former 
 	return &Former{mapName: mapName, key: key, value: value, fields: schema.Describe(fields), fingerprint: hostmap.Fingerprint(fields)}
 }
 
+// SavedEntry is one line of the dump of a Former.
+type SavedEntry struct {
+	status.Entry
+	// KeepsVersion asks a load to finish the conversion, so that later changes of the key win.
+	KeepsVersion bool `json:"keeps_version"`
+}
+
 // Entry formats an entry that is no tombstone. sums has a number for each counter, or is nil.
-func (f *Former) Entry(e crdt.Entry, sums []uint64) status.Entry {
+func (f *Former) Entry(e crdt.Entry, sums []uint64) SavedEntry {
 	shared := f.withSums(e.Value, sums)
 	key := structOf(e.Key, f.key)
 	value := f.withHostTimes(structOf(shared, f.value))
@@ -39,7 +46,7 @@ func (f *Former) Entry(e crdt.Entry, sums []uint64) status.Entry {
 		out.SharedValue = hex.EncodeToString(shared)
 		out.SharedFields = f.fingerprint
 	}
-	return out
+	return SavedEntry{Entry: out, KeepsVersion: true}
 }
 
 // withSums returns a copy of a value with the sums in its counters.

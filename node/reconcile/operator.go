@@ -50,14 +50,21 @@ func (m *Map) EditDeletesCount() bool {
 // is now as wall time. The first scan must be over. Edit does not retain the memory of its
 // arguments, and fails only if a size is wrong.
 func (m *Map) Edit(key []byte, c Content, wall, now int64) (crdt.Slot, Effect, error) {
-	cur, known := m.Store.Get(key)
-	was := Content{known && !cur.Deleted, cur.Value}
-	effect := m.effect(was, c)
-	prior := m.Values.fingerprint(was)
+	cur, _ := m.Store.Get(key)
 	// If a tombstone is only one logical step after the entry, the owner treats it as an automatic
 	// delete and may refuse it. So the edit gets a later wall time than the entry, even if this
 	// host's clock is behind.
 	version := m.Stamps.version(max(wall, cur.Version.Time.Wall+1), cur.Version.Time)
+	return m.EditAs(key, c, version, now)
+}
+
+// EditAs is Edit with a version, which must be later than that of the key's entry. The error is
+// crdt.ErrDeleted if the store has had that version, and has collected the key's tombstone.
+func (m *Map) EditAs(key []byte, c Content, version crdt.Version, now int64) (crdt.Slot, Effect, error) {
+	cur, known := m.Store.Get(key)
+	was := Content{known && !cur.Deleted, cur.Value}
+	effect := m.effect(was, c)
+	prior := m.Values.fingerprint(was)
 	slot, _, err := m.mergeChange(crdt.Entry{Key: key, Value: c.Value, Deleted: !c.Present, Version: version}, now)
 	if err != nil {
 		return 0, effect, err

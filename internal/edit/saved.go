@@ -1,0 +1,80 @@
+package edit
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/phrase"
+	"github.com/mapgossip/mapgossip/node/reconcile"
+)
+
+// An agent saves the entries that it cannot convert as a dump. A load of that dump finishes the
+// conversion by hand, so its entries keep their versions. With new ones, they would undo each change
+// that was made since, on either side of the roll-out.
+
+// savedVersion is what a load reads of an inspect.SavedEntry, besides its time.
+type savedVersion struct {
+	KeepsVersion bool   `json:"keeps_version"`
+	Node         string `json:"node"`
+	Logical      uint32 `json:"logical"`
+	Found        bool   `json:"found"`
+}
+
+// noteVersion records the version of the key that was added last, if it keeps one.
+func (l *list) noteVersion(saved savedVersion, at time.Time) error {
+	delete(l.versions, l.last) // Of two lines with one key, the later one counts.
+	if !saved.KeepsVersion {
+		return nil
+	}
+	version := crdt.Version{Member: saved.Node, Time: crdt.Timestamp{Wall: at.UnixNano(), Logical: saved.Logical}}
+	if saved.Found {
+		version.Time.Wall = 0
+	}
+	isNamed := saved.Node != "" && len(saved.Node) <= wire.MaxNodeBytes && wire.Printable(saved.Node)
+	if !isNamed || at.IsZero() || version.Time.Wall < 0 {
+		return errors.New("keeps_version needs the node and the time that the agent has saved: restore them, or remove keeps_version")
+	}
+	if l.versions == nil {
+		l.versions = make(map[int]crdt.Version)
+	}
+	l.versions[l.last] = version
+	return nil
+}
+
+// restoreKey is writeKey for an entry that keeps its version.
+func (w *writer) restoreKey(it Iteration, key, value []byte, version crdt.Version) {
+	// The version of a connection names its owner, and one from the future would block later writes.
+	if it.State.HasOwners() || version.Time.Wall > it.Wall {
+		w.writeKey(it, key, value)
+		return
+	}
+	cur, known := it.State.Store.Get(key)
+	effect := it.State.PreviewEdit(key, w.list.contentOf(value))
+	isUnchanged := effect == reconcile.EffectRenewed || effect == reconcile.EffectAbsent
+	switch order := version.Compare(cur.Version); {
+	case !known || order > 0:
+		w.writeAs(it, key, value, version)
+	case isUnchanged: // The sums stay, too, because programs have counted on.
+	case order == 0: // Somebody has corrected the file after its first load.
+		w.writeKey(it, key, value)
+	default:
+		w.outdated++
+	}
+	if errors.Is(w.err, crdt.ErrDeleted) {
+		w.err = nil
+		w.outdated++
+	}
+}
+
+// warnOfOutdated adds a warning if entries of a saved dump were left out.
+func (w *writer) warnOfOutdated() {
+	if w.outdated == 0 {
+		return
+	}
+	warning := fmt.Sprintf("%s changed or deleted after the dump was saved, and not loaded: to let the file win, add --replace", phrase.Agree(w.outdated, "entry was", "entries were"))
+	w.report.Warnings = strings.TrimPrefix(w.report.Warnings+"\n"+warning, "\n")
+}
