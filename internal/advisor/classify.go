@@ -148,16 +148,17 @@ func (c *candidate) whyShared(life sample.Life) (why string, isState bool) {
 	return "state: elements change", true
 }
 
-// countEverywhere changes the advised fields to the kind count up, which sums them over all hosts,
-// if the map supports it.
+// countEverywhere changes the advised fields to counts, which are summed over all hosts, if the map
+// supports that.
 func (c *candidate) countEverywhere() {
+	falls := sample.Does(c.samples.Uses, code.Subtracts)
 	counts := slices.Clone(c.Advice.Fields)
 	for i, f := range counts {
-		counts[i].Field = schema.Field{Name: f.Name, Kind: schema.Count, Up: true}
+		counts[i].Field = schema.Field{Name: f.Name, Kind: schema.Count, Up: !falls}
 		counts[i].Reason = "programs count there, so each host has the sum of all"
 	}
-	isPerCPUHash := c.shape.Type == mapwatch.TypePerCPUHash || c.shape.Type == mapwatch.TypeLRUPerCPUHash
-	if !c.samples.NoCounts && isPerCPUHash && sample.Fits(c.samples, counts...) {
+	canSum := c.shape.Type == mapwatch.TypePerCPUHash || c.shape.Type == mapwatch.TypeLRUPerCPUHash && !falls
+	if !c.samples.NoCounts && canSum && sample.Fits(c.samples, counts...) {
 		c.Advice.Fields = counts
 	}
 }

@@ -137,10 +137,11 @@ func (c *candidate) protectLocalTime(p Proof) {
 }
 
 // askLocalLimits adds a question for each counter that stays with its host although programs decide
-// by it. askLimit covers the counters of a rate limit.
+// by it. askLimit covers the counters of a rate limit. Tokens without a time of refill may also be a
+// quota that counts down, so they get both questions.
 func (c *candidate) askLocalLimits() {
 	for _, f := range c.Advice.Fields {
-		isAsked := c.Shared && c.judgement.Limit.Covers(c.samples, f.Name)
+		isAsked := c.Shared && len(c.judgement.Limit.Times) > 0 && c.judgement.Limit.Covers(c.samples, f.Name)
 		if !isPlainLocal(f.Field) || !sample.IsLimit(c.samples, f.Field) || isAsked {
 			continue
 		}

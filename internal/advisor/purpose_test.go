@@ -161,3 +161,13 @@ func TestProposePurposes(t *testing.T) {
 		}
 	}
 }
+
+// TestProposeQuotaThatCountsDown checks that a counter which programs lower is offered a plain count.
+// With "count up", each subtraction would be a reset.
+func TestProposeQuotaThatCountsDown(t *testing.T) {
+	left := func(time.Duration) []uint64 { return []uint64{9000} }
+	p := proposeAfter(t, time.Hour, 12, clientsOf("quota", left, usesOf(firstWord, code.Subtracts, code.Reads)...))["quota"]
+	if text := p.Fields + strings.Join(p.Questions, "\n"); !strings.Contains(text, ": count'") || strings.Contains(text, "count up") {
+		t.Errorf("fields %q, questions %q", p.Fields, p.Questions)
+	}
+}

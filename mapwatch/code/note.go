@@ -116,14 +116,22 @@ func (r *Reader) put(m member, v value, sources []set, inPlace bool) {
 		}
 	case v.clock == 0 && v.terms[0] == term{m, 1} && v.terms[1].sign == 0 && v.shift == 0: // m + something
 		does := Adds
-		if v.n < 0 {
+		if v.n < 0 || v.lowers(m) {
 			does = Subtracts
 		}
 		r.note(m, does, Unit{}, inPlace)
+		if v.sign == either {
+			r.note(m, Adds, Unit{}, inPlace)
+		}
 		r.noteStep(m, v)
 		if v.orZero && inPlace {
 			r.note(m, StoresNever, Unit{}, inPlace)
 		}
+		noted = true
+	case v.lowers(m): // m - another member
+		r.read(v.with(term{m, -1}))
+		r.note(m, Subtracts, Unit{}, inPlace)
+		r.noteStep(m, v)
 		noted = true
 	case v.clock == 1 && v.terms[0] == term{m, 1} && v.terms[1].sign == 0: // a sum of moments is no moment
 		sources = slices.Repeat([]set{r.sets.mix(sources...)[0]}, len(sources))

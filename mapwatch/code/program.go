@@ -21,6 +21,9 @@ type Program struct {
 // later programs.
 const Metadata = "metadata"
 
+// PacketEnd, in Program.Pointers, is the address behind the last byte of a packet.
+const PacketEnd = "packet end"
+
 // Pointer is a place in a struct of the kernel.
 type Pointer struct {
 	In string

@@ -281,11 +281,12 @@ func (r *Reader) step(s *state, ins Instruction, pc int) {
 		if op == asm.And {
 			r.noteMask(dst.value, src.value)
 		}
-		result := operand{r.calculate(dst.value, src.value, ins), r.sets.calculate(dst.from, src.from, src.value, ins)}
+		result := operand{r.calculate(dst.withSign(positive), src.withSign(positive), ins), r.sets.calculate(dst.from, src.from, src.value, ins)}
 		if result.value == unknown {
 			r.read(dst.value)
 			r.read(src.value)
 		}
+		result.value = result.withSign(signAfter(dst.value, src.value, ins))
 		if op == asm.Add || op == asm.Sub {
 			result.from = r.shifted(result, dst, src)
 		}
@@ -464,9 +465,13 @@ func (r *Reader) load(s *state, from value, off, bytes int) value {
 		if from.in == "jiffies" {
 			return value{clock: 1, unit: Unit{Jiffies: true, By: 1}}
 		}
-		if to := r.Pointers[place]; to == Metadata {
+		switch to := r.Pointers[place]; to {
+		case "":
+		case Metadata:
 			return value{kind: kernelPointer, in: from.in, at: metadataAt}
-		} else if to != "" {
+		case PacketEnd:
+			return value{loose: true, sign: plusEnd}
+		default:
 			return value{kind: kernelPointer, in: to}
 		}
 	}
@@ -491,13 +496,10 @@ func (r *Reader) atomic(s *state, to operand, ins Instruction, bytes int) {
 	before := r.fetch(s, to, off, bytes)
 	if ins.Imm != xchg && ins.Imm != cmpxchg && ins.Imm != release {
 		v.from = r.sets.calculate(before.from, v.from, v.value, Instruction{Op: uint8(ins.Imm &^ fetches)})
-		step := constant(1) // whatever is added, it is a count
-		if v.isConstant() && v.n != some && int32(v.n) != 0 {
-			step = constant(int64(int32(v.n)))
-		}
+		step := stepOf(v.value)
 		v.value = unknown
 		if asm.ALUOp(ins.Imm&^fetches) == asm.Add && before.member().of != 0 {
-			v.value = before.plus(step, 1)
+			v.value = before.plus(step, 1).withSign(step.sign)
 		}
 	}
 	if to.kind == stackPointer {

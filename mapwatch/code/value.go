@@ -40,6 +40,7 @@ type value struct {
 	least int64 // if n is some: the least of these constants but 0; 0: not known
 	most  int64 // likewise, the greatest
 	loose bool
+	sign  sign // of what comes on top
 	shift uint // by how many bits all of that is shifted to the left
 
 	restart restart // on some paths, a constant instead of all that
@@ -201,6 +202,7 @@ func (v value) divided(n uint64) value {
 func (v value) or(o value) value {
 	a, b := max(v.atLeast().n, 0), max(o.atLeast().n, 0)
 	most := max(v.atMost().n, o.atMost().n)
+	sign := signOfPaths(v, o)
 	orZero := v.orZero || o.orZero || v == value{} || o == value{}
 	v.least = 0
 	v.most = 0
@@ -208,7 +210,7 @@ func (v value) or(o value) value {
 	o.least = 0
 	o.most = 0
 	o.orZero = false
-	joined := v.orAny(o)
+	joined := v.withSign(positive).orAny(o.withSign(positive)).withSign(sign)
 	joined.orZero = orZero && joined.isOneMember() && joined.n > 0
 	if joined.n == some && most != some {
 		joined.most = most
