@@ -3,6 +3,7 @@ package gossip
 import (
 	"path"
 	"slices"
+	"strings"
 
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
@@ -99,6 +100,9 @@ func (n *Census) isFor(name string, r *member) bool {
 	if _, has := n.configured[r][name]; has {
 		return true
 	}
+	if n.holdsOwner(name, r) {
+		return false
+	}
 	part := n.parts(r)[name]
 	// A member that leaves the map out because its kernel map accepts no entries (Deaf) is still
 	// expected to have it.
@@ -113,7 +117,15 @@ func (n *Census) isFor(name string, r *member) bool {
 // isAlone reports whether only one of several members has the map, although the configuration does
 // not restrict the map to that member.
 func (n *Census) isAlone(name string) bool {
-	return n.Members > 1 && n.Should[name] == 1 && !slices.Equal(n.limits[name], n.Owners[name])
+	isSingle := n.Members > 1 && n.Should[name] == 1 && !slices.Equal(n.limits[name], n.Owners[name])
+	return isSingle && !slices.ContainsFunc(n.living, func(r *member) bool { return n.holdsOwner(name, r) })
+}
+
+// holdsOwner reports whether a name such as "flows/counts" belongs to a map that r holds back. Member r
+// cannot know that name before it has the map's fields.
+func (n *Census) holdsOwner(name string, r *member) bool {
+	owner, _, isOwned := strings.Cut(name, "/")
+	return isOwned && n.parts(r)[owner].HeldBack
 }
 
 // unbacked returns why no other member could take over the named map from member r, or "" if a
