@@ -136,6 +136,9 @@ func (tb *table) withMap(ctx context.Context, mapName string, f func(*binding) e
 }
 
 func (tb *table) unknownMap(mapName string) error {
+	if hold := tb.holdOf(mapName); hold != nil {
+		return wordedError{fmt.Errorf("%w. Until then, bpftool still reads and edits the map on this host", hold), ErrUnknownMap}
+	}
 	for _, a := range tb.absent {
 		if a.Name == mapName {
 			return wordedError{fmt.Errorf("map %s is not there yet: %w", mapName, a.why), ErrUnknownMap}

@@ -71,3 +71,23 @@ func TestDiffOfMissingMap(t *testing.T) {
 		}
 	}
 }
+
+func TestDiffOfHeldMap(t *testing.T) {
+	held := []string{"flows"}
+	for i, where := range []string{"this host", "lb-2"} {
+		members := []node.Member{{Node: "lb-1", Self: true, State: "alive"}, {Node: "lb-2", State: "alive"}}
+		members[i].Lacks, members[i].HeldBack = held, held
+		agent := agentAt(t, answers{
+			"GET /v1/members":                     text(t, api.Members{Members: members}),
+			"GET /v1/status":                      text(t, api.Status{Members: members, Maps: []node.MapStatus{{Name: "flows"}}}),
+			"GET /v1/convergence?rows=0":          text(t, api.Views{Members: []node.View{{Node: "lb-1", Self: true}, {Node: "lb-2"}}}),
+			"GET /v1/maps/flows/diff?member=lb-2": `{"error":"map flows is not replicated there"}` + "\n",
+		})
+		if r := invoke(t, nil, "diff", "flows", "lb-2", "--http", agent); !strings.Contains(r.stderr, "map flows is held back on "+members[i].Node) {
+			t.Errorf("of one map: %+v", r)
+		}
+		if r := invoke(t, nil, "diff", "--http", agent); !strings.Contains(r.stdout, "the map is held back on "+where) {
+			t.Errorf("of all maps: %+v", r)
+		}
+	}
+}
