@@ -185,6 +185,7 @@ const (
 	ObstacleRemoved   = status.ObstacleRemoved
 	ObstacleLate      = status.ObstacleLate
 	ObstacleTime      = status.ObstacleTime
+	ObstacleHeldBack  = status.ObstacleHeldBack
 	ObstacleFields    = status.ObstacleFields
 	ObstacleFree      = status.ObstacleFree
 	ObstacleBehind    = status.ObstacleBehind

@@ -57,6 +57,7 @@ const (
 	ObstacleRemoved   = "removed"   // Something on this host has removed the elements.
 	ObstacleLate      = "late"      // The entries have not arrived yet.
 	ObstacleTime      = "time"      // The clocks of the hosts differ, so times in the entries have already passed here.
+	ObstacleHeldBack  = "held-back" // One of the two hosts holds the map back.
 	ObstacleFields    = "fields"    // Some bytes of the map mean something else on this host.
 	ObstacleFree      = "free"      // New connections would get ports or addresses that are in use.
 	ObstacleBehind    = "behind"    // The other host's latest changes may be missing.

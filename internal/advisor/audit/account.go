@@ -34,10 +34,12 @@ type unshared struct {
 	// risky is true if programs insert elements, may allocate ports from the map, or ask it before a
 	// replicated list. Declaring such a map local could break connections, so the declaration counts
 	// only if the user marks it as confirmed.
-	risky  bool
-	share  string // share is the configuration line that replicates the map, or "" if that is impossible or unsafe.
-	before string // before is the step that the operator must take before the agent can open the map.
-	needed bool   // needed is true if there is evidence that connections need the other host's elements.
+	risky bool
+	share string // share is the configuration line that replicates the map, or "" if that is impossible or unsafe.
+	// complete is true if the code shows that the line share needs no further option.
+	complete bool
+	before   string // before is the step that the operator must take before the agent can open the map.
+	needed   bool   // needed is true if there is evidence that connections need the other host's elements.
 	// asked is the text of an open question about the map, or "". If the other host's copy of the
 	// map shows that connections need the map, Compare replaces the question with that finding.
 	asked   string
@@ -96,8 +98,10 @@ func (m unshared) question(first, format string, args ...any) status.Finding {
 	case m.share != "" && m.needed && m.before != "":
 		first = m.before
 	case m.share != "" && m.needed:
-		f.Answers = []string{m.share, f.Setting}
-		first = "add '" + m.share + "' to the maps"
+		first = m.shareStep(m.target())
+		if m.complete {
+			f.Answers = []string{m.share, f.Setting}
+		}
 	case m.numbers != "":
 		first = fmt.Sprintf("%s selects its rows: make them equal on both hosts, or add the field 'number in %s by BYTES' there", m.numbers, m.target())
 		if m.before != "" {
@@ -110,6 +114,14 @@ func (m unshared) question(first, format string, args ...any) status.Finding {
 	f.Cause = evidence + ": " + remedy
 	f.Remedy = remedy + " '" + f.Setting + "'"
 	return f
+}
+
+// shareStep says how to replicate a map that has the line share.
+func (m unshared) shareStep(target string) string {
+	if m.complete {
+		return "add '" + m.share + "' to the maps"
+	}
+	return "add the item that 'mapgossip suggest " + target + "' prints to the maps"
 }
 
 // These remedies are offered first for maps that no single configuration line can replicate safely.
@@ -125,7 +137,10 @@ const (
 // settings or global variables would replace those of the active host. The agent's writes would
 // also stop timers and mix the values of CPUs. The option deletes keeps a cleanup on this host from
 // deleting the active host's elements.
-func (s Setup) inspect(ctx context.Context, m unshared, inner []uint32, sessions bool) (shape mapwatch.Shape, share string) {
+//
+// The line is complete only if programs insert the elements, and keep nothing in them that needs a
+// field. In a list that people edit, the option deletes would undo their deletes.
+func (s Setup) inspect(ctx context.Context, m unshared, inner []uint32, sessions bool) (shape mapwatch.Shape, share string, complete bool) {
 	here := m.here()
 	target := m.target()
 	if len(inner) > 0 {
@@ -134,14 +149,14 @@ func (s Setup) inspect(ctx context.Context, m unshared, inner []uint32, sessions
 	}
 	table, err := s.Kernel.Open(here)
 	if err != nil {
-		return shape, ""
+		return shape, "", false
 	}
 	defer table.Close()
 	key, value := table.Layouts()
 	shape = table.Shape()
 	d, _ := s.Kernel.Describe(here)
 	if d.Frozen || shape.IsArray() || shape.IsPerCPU() || sample.HasTimer(value) || sample.HasHostKey(key) || len(inner) > 0 && !option.CanBeInner(shape.Type) {
-		return shape, ""
+		return shape, "", false
 	}
 	if !sessions && table.Scan(ctx, func(_, _ []byte, n int) error {
 		if n > 0 {
@@ -149,18 +164,19 @@ func (s Setup) inspect(ctx context.Context, m unshared, inner []uint32, sessions
 		}
 		return nil
 	}) != nil {
-		return shape, ""
+		return shape, "", false
 	}
 	if len(m.pins) == 0 {
 		target += ", name: " + m.Name
 	}
-	return shape, "{target: " + target + ", deletes: newest}"
+	complete = sample.Inserts(m.uses) && len(advisor.Prove(table, "", m.uses)) == 0
+	return shape, "{target: " + target + ", deletes: newest}", complete
 }
 
 // shareInner returns the remedy for an unreplicated map of maps. The line "share" is no answer by
 // itself, because only the user knows whether the inner maps may become one.
-func (s Setup) shareInner(share string) string {
-	remedy := "add '" + share + "' to the maps"
+func (s Setup) shareInner(m unshared) string {
+	remedy := m.shareStep(m.target() + "/*")
 	if !s.opensByID() {
 		remedy += ", and restart the agents with CAP_SYS_ADMIN, which a map of maps needs"
 	}
@@ -209,11 +225,12 @@ func (r *Result) account(ctx context.Context, in reach, replicated, allocators [
 		m.filled = m.hasElements() && !strings.HasSuffix(m.Type, "array") && sample.Inserts(m.uses)
 		m.selects = slices.ContainsFunc(uses, func(u code.Use) bool { return u.Does == code.InTurn && u.From.Map == m.ID && !isOther(u.Map) })
 		sessions := s.hasSessions(m, replicated)
-		shape, share := s.inspect(ctx, m, in.inner[m.ID], sessions)
+		shape, share, complete := s.inspect(ctx, m, in.inner[m.ID], sessions)
 		m.numbers, m.share, m.carried = s.numbersOf(m), share, s.carriedBytes(m, shape, uses)
+		m.complete = complete
 		m.before = s.pinFirst(m.ID, m.Name, m.target())
 		if len(in.inner[m.ID]) > 0 && share != "" {
-			m.before = s.shareInner(share)
+			m.before = s.shareInner(m)
 		}
 		allocates, free := advisor.SuspectAllocator(m.target(), m.Type, m.uses)
 		takesFree := m.Type == mapwatch.TypeArray || mapwatch.IsFreeList(m.Type)

@@ -226,7 +226,6 @@ func TestReach(t *testing.T) {
 // map, and that local is not the first offer if this host lacks the elements.
 func TestOffers(t *testing.T) {
 	const local = "local: [" + dir + "other]"
-	const share = "{target: " + dir + "other, deletes: newest} or " + local
 	reads, writes := []code.Use{use(code.Reads)}, []code.Use{use(code.Reads), use(code.StoresOther)}
 	allocates := []code.Use{use(code.Adds), use(code.StoresOther), use(code.Sends)}
 	globals := mapwatch.Shape{Name: "nat.bss", Type: mapwatch.TypeArray, MaxEntries: 1}
@@ -237,8 +236,8 @@ func TestOffers(t *testing.T) {
 		elements [2]uint32 // elements counts the elements on this host and on the other.
 		want     []string  // want has the answers to each question.
 	}{
-		"a daemon's sessions":   {uses: reads, elements: [2]uint32{0, 20}, want: []string{share}},
-		"that programs change":  {uses: writes, elements: [2]uint32{0, 20}, want: []string{share}},
+		"a daemon's sessions":   {uses: reads, elements: [2]uint32{0, 20}, want: []string{""}},
+		"that programs change":  {uses: writes, elements: [2]uint32{0, 20}, want: []string{""}},
 		"beside an own element": {uses: writes, elements: [2]uint32{1, 20}, want: []string{""}},
 		"of each CPU":           {mapwatch.Shape{Type: mapwatch.TypePerCPUHash, CPUs: 1}, reads, [2]uint32{0, 20}, []string{""}},
 		"settings":              {uses: reads, elements: [2]uint32{3, 2}, want: []string{local}},
@@ -267,6 +266,40 @@ func TestOffers(t *testing.T) {
 		}
 		if !slices.Equal(got, test.want) {
 			t.Errorf("%s: got %q, want %q", name, got, test.want)
+		}
+	}
+}
+
+// TestOffersOnlyCompleteItems checks that an offered item is not held back, and undoes no delete in a list.
+func TestOffersOnlyCompleteItems(t *testing.T) {
+	const item, bySuggest = "add '{target: " + dir + "other, deletes: newest}'", "'mapgossip suggest " + dir + "other'"
+	reads, inserts := use(code.Reads), code.Use{Member: code.Member{Key: true, Bytes: 4}, Does: code.Inserts}
+	clock := code.Use{Member: code.Member{Bytes: 8}, Does: code.StoresClock, Unit: code.Unit{By: 1}}
+	for name, test := range map[string]struct {
+		uses []code.Use
+		want string
+	}{
+		"plain sessions":       {[]code.Use{reads, inserts}, item},
+		"sessions with a time": {[]code.Use{reads, inserts, clock}, bySuggest},
+		"counters":             {[]code.Use{reads, inserts, use(code.Adds)}, bySuggest},
+		"a list":               {[]code.Use{reads}, bySuggest},
+	} {
+		var hosts []Setup
+		for _, elements := range []uint32{0, 20} {
+			a := newAgent("")
+			a.flows.SetUses(reads)
+			m := a.AddMap(mapwatch.Shape{Target: dir + "other", KeyBytes: 4, ValueBytes: 8})
+			m.SetUses(test.uses...)
+			for key := range elements {
+				if err := m.Write(words(100+key), words(100, 0), 0); err != nil {
+					t.Fatal(err)
+				}
+			}
+			hosts = append(hosts, a.onHost(3))
+		}
+		list := compareWith(t, hosts[0], hosts[1])
+		if len(list) != 1 || !strings.Contains(list[0].Remedy, test.want) || (len(list[0].Answers) > 0) != (test.want == item) {
+			t.Errorf("%s: %+v", name, list)
 		}
 	}
 }

@@ -381,6 +381,27 @@ func TestFindings(t *testing.T) {
 	}
 }
 
+// TestHoldGivesTheOnlyAdvice checks that no question offers other fields than a hold does.
+func TestHoldGivesTheOnlyAdvice(t *testing.T) {
+	v := newView()
+	v.add(t, "flows", 10, "")
+	v.add(t, "other", 10, "")
+	v.there.HeldBack = []string{"flows"}
+	v.findings = status.Findings{
+		{Map: "flows", Code: status.CodeMissingField, Severity: finding.Harmful, Setting: "value.seen: time"},
+		{Map: "flows", Code: status.CodeMissingField, Severity: finding.Suspect, Evidence: "a time"},
+		{Map: "other", Code: status.CodeMissingField, Severity: finding.Suspect, Evidence: "an interface"},
+	}
+	got, r := v.summary(t)
+	if want := "20 of 20 entries; 0 held-back flows; ? fields other"; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+	Revise(&r, v.findings, v.host.Maps)
+	if len(r.Obstacles) != 1 || len(r.Questions) != 1 {
+		t.Errorf("after a privileged audit: %+v", r)
+	}
+}
+
 // TestEachCauseOnce checks that many missing interfaces of one map become one obstacle, which
 // counts all their connections.
 func TestEachCauseOnce(t *testing.T) {
