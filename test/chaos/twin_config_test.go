@@ -91,10 +91,21 @@ func falsify(right []node.MapConfig, program *twin, what mistake, dice *rand.Ran
 	for range 50 {
 		wrong := what.make(slices.Clone(right), program, dice)
 		if !slices.Equal(wrong, right) && accepts(wrong, program) == nil {
-			return wrong
+			return insist(wrong)
 		}
 	}
 	return right
+}
+
+// insist overrules the hold of each map that lacks a field, as a user can. A map that is held back
+// does nothing, so it could show no harm.
+func insist(all []node.MapConfig) []node.MapConfig {
+	for i := range all {
+		if !strings.Contains(all[i].Fields, "value: same") {
+			all[i].Fields = strings.TrimSpace(all[i].Fields + "\nvalue: same")
+		}
+	}
+	return all
 }
 
 func (what mistake) make(all []node.MapConfig, program *twin, dice *rand.Rand) []node.MapConfig {
