@@ -65,6 +65,7 @@ func (cv *converter) begin(b *binding, f *formerMap, same bool) bool {
 		return false
 	}
 	b.resumeSides(f.Conversion)
+	b.sides.apart = b.sides.apart || !f.fits(b)
 	if same {
 		return cv.beginInPlace(b, f)
 	}

@@ -326,7 +326,7 @@ func TestDefaultHoldsNoTombstone(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			h := startConverting(t, 1, 1, func(c *node.Config) { c.Maps[0].Convert = convert })[0]
 			h.setTenant(1, 7)
-			nodetest.Pass(h.Config.TombstoneMinAge)
+			nodetest.Pass(noticed)
 			h.remove(1)
 			deleted := time.Now()
 			for nodetest.Pass(noticed); h.MapStatus(t).Tombstones > 0; nodetest.Pass(time.Second) {

@@ -17,7 +17,9 @@ type sides struct {
 	// Dumps names the files in the state directory whose entries were neither converted nor loaded.
 	Dumps []string
 	types string // types describes the latest kernel map, see convert.Types.
-	// apartAt is the boot time at which a member last had another layout, or at which the binding began.
+	// apart means that the map has had two layouts within Config.TombstoneMinAge. apartAt is the boot
+	// time at which that was last so, or at which the binding began.
+	apart   bool
 	apartAt int64
 
 	hasConnections bool
@@ -41,6 +43,7 @@ type completeness struct {
 type savedConversion struct {
 	completeness
 	Dumps   []string `json:"dumps,omitempty"`
+	Apart   bool     `json:"apart,omitempty"`
 	Types   string   `json:"types,omitempty"`
 	MapType string   `json:"map_type,omitempty"`
 	Added   []byte   `json:"added,omitempty"` // Added is set until the first scan is over, see FirstRead.TakeAdded.
@@ -72,6 +75,7 @@ func (b *binding) resumeSides(was savedConversion) {
 	}
 	b.sides.completeness = was.completeness
 	b.sides.Dumps = was.Dumps
+	b.sides.apart = was.Apart
 	if b.Kernel == nil {
 		b.sides.types = was.Types
 	}
@@ -82,7 +86,7 @@ func (b *binding) savedConversion() savedConversion {
 	if !b.converts() {
 		return savedConversion{}
 	}
-	return savedConversion{completeness: b.sides.completeness, Dumps: b.sides.Dumps, Types: b.sides.types, MapType: b.Shape.Type, Added: b.State.FirstRead.Added(),
+	return savedConversion{completeness: b.sides.completeness, Dumps: b.sides.Dumps, Apart: b.sides.apart, Types: b.sides.types, MapType: b.Shape.Type, Added: b.State.FirstRead.Added(),
 		Unstamped: b.State.FirstRead.Pending(), Horizon: b.State.LRU.Cache.Horizon(), EvictedNone: b.State.Backlog.Evicted() == 0}
 }
 
@@ -93,8 +97,10 @@ func (pr *progress) reviewSides(b *binding, now int64) {
 	}
 	s := &b.sides
 	if pr.cluster.Layouts(b.Name) != nil {
+		s.apart = true
 		s.apartAt = now
 	}
+	s.apart = pr.holdsTombstones(b, now)
 	if b.State.IsComplete() || !s.Incomplete {
 		b.setComplete()
 		return
@@ -144,7 +150,7 @@ func (b *binding) setComplete() {
 // holdsTombstones reports whether the tombstones of b must stay for hosts of another layout. That
 // lasts for Config.TombstoneMinAge after the last of them was seen, because it may be rebooting.
 func (pr *progress) holdsTombstones(b *binding, now int64) bool {
-	return b.sides.convertible && now-b.sides.apartAt < int64(pr.minAge)
+	return b.sides.convertible && b.sides.apart && now-b.sides.apartAt < int64(pr.minAge)
 }
 
 // promiseNow advances this member's watermark of a map that gets another layout, so that the members
