@@ -161,6 +161,10 @@ type Map interface {
 	// Errors: ErrUnsupported, ErrPermission, ErrGone.
 	Tally(counters []Counter, value layout.Layout) (Tally, error)
 
+	// VoidNotes is Tally.Redeclare for all counters of any later Tally. Call it if the map is
+	// replicated without a Tally, because the notes then miss what is written to the counters.
+	VoidNotes() error
+
 	// Window returns a Window of the counters at these places of the map's values, which
 	// say at the place since when their programs have counted. The rest is as for Tally.
 	Window(since Counter, counters []Counter, value layout.Layout) (Window, error)
@@ -294,6 +298,9 @@ type Tally interface {
 	// Redeclare voids what the notes say about some counters, each of which has a bit. Call it if
 	// these were no counters for a time. See TallyMismatch.Unnoted. Exchange reports any failure.
 	Redeclare(counters uint16)
+	// Noted reports whether an earlier Tally has left notes about the map, and returns a bit for each
+	// counter that they cover. Call it before any other method.
+	Noted() (counters uint16, found bool)
 	Close() error
 }
 

@@ -23,6 +23,9 @@ import (
 // places of its counters.
 const notesPrefix = "tally_"
 
+// voidPlaces stands for the places in the name of notes that cover no counter.
+const voidPlaces = "_void"
+
 // The first word of a note has the mark, and from this bit on TallyMismatch.Unnoted. The program
 // compares the whole word with the expected mark, and overwrites it.
 const unnotedShift = 32
@@ -131,6 +134,51 @@ func parseNotes(name string) (id uint32, author uint64, places string, is bool) 
 func placesOf(path string) []string {
 	_, _, places, _ := parseNotes(filepath.Base(path))
 	return strings.Split(places, "_")[1:]
+}
+
+// VoidNotes implements Map. The notes keep their author, and any Tally takes them over as those of
+// other counters.
+func (m *hostMap) VoidNotes() error {
+	dir := notesDir(m.target)
+	files, err := os.ReadDir(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return notesError(dir, err)
+	}
+	for _, file := range files {
+		id, _, places, is := parseNotes(file.Name())
+		if !is || id != m.Shape().ID || places == voidPlaces {
+			continue
+		}
+		path := filepath.Join(dir, file.Name())
+		if err := os.Rename(path, strings.TrimSuffix(path, places)+voidPlaces); err != nil {
+			return notesError(dir, err)
+		}
+	}
+	return nil
+}
+
+// Noted implements Tally.
+func (c *hostTally) Noted() (counters uint16, found bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.closed {
+		return 0, false
+	}
+	earlier := c.pins.path
+	if c.pins.copies {
+		earlier = c.pins.others[0]
+	} else if key, _ := c.collection.Maps[tallyMapTally].NextKeyBytes(nil); key == nil {
+		return 0, false // A Tally that was only opened leaves an empty pin.
+	}
+	for i, place := range placesOf(c.pins.path) {
+		if slices.Contains(placesOf(earlier), place) {
+			counters |= 1 << i
+		}
+	}
+	return counters, true
 }
 
 // Redeclare implements Tally.

@@ -427,6 +427,9 @@ func (m *Copies) Tally([]mapwatch.Counter, layout.Layout) (mapwatch.Tally, error
 	return nil, mapwatch.ErrUnsupported
 }
 
+// VoidNotes implements mapwatch.Map. Without a Tally, there are no notes.
+func (m *Copies) VoidNotes() error { return nil }
+
 // Window implements mapwatch.Map.
 func (m *Copies) Window(mapwatch.Counter, []mapwatch.Counter, layout.Layout) (mapwatch.Window, error) {
 	return nil, mapwatch.ErrUnsupported

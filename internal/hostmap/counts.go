@@ -101,6 +101,12 @@ func (m *Translated) ProvenanceAfter(described string, counted []string) []recon
 	return provenance
 }
 
+// Noted calls mapwatch.Tally.Noted. The map must have count fields.
+func (m *Translated) Noted() (counters uint16, found bool) { return m.tally.Noted() }
+
+// KeepsNotes reports whether the kernel notes what other hosts add to the map's counters.
+func (m *Translated) KeepsNotes() bool { return m != nil && m.tally != nil && m.Windows() == nil }
+
 // Redeclare calls mapwatch.Tally.Redeclare. It does nothing in a map without counters.
 func (m *Translated) Redeclare(counters uint16) {
 	if m.tally != nil {

@@ -91,6 +91,9 @@ func (w *Windows) Report(key []byte, author reconcile.Author, at int64, totals [
 // Redeclare does nothing, because counters with windows have no notes to void.
 func (w *Windows) Redeclare(uint16) {}
 
+// Noted finds nothing, because counters with windows have no notes.
+func (w *Windows) Noted() (counters uint16, found bool) { return 0, false }
+
 // Exchange implements mapwatch.Tally. It ignores TallyOp.Others, because a plain total does not say
 // in which time window the other hosts counted. Their counts arrive through Report instead.
 func (w *Windows) Exchange(ops []mapwatch.TallyOp) {

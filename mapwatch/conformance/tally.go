@@ -198,9 +198,17 @@ func tallyChangesCounters(t *testing.T, s Subject) {
 			t.Errorf("%s, the mismatch is %#v, want %#v", when, got, want)
 		}
 	}
+	wantNoted := func(when string, tally mapwatch.Tally, counters uint16, found bool) {
+		if gotCounters, gotFound := tally.Noted(); gotCounters != counters || gotFound != found {
+			t.Errorf("%s, Noted returns %b and %v, want %b and %v", when, gotCounters, gotFound, counters, found)
+		}
+	}
+	wantNoted("before any exchange", open(second), 0, false)
 	must(t, p.Update(s.key(4, 1), make([]byte, 16)))
 	exchange(earlier, 100)
+	wantNoted("after an exchange", open(second), 1, true)
 	both := open(first, second)
+	wantNoted("with a further counter", both, 2, true)
 	want("beside a Tally that is only open", exchange(earlier, 110), nil)
 	want("with a further counter", exchange(both, 5, 120), &mapwatch.TallyMismatch{Mark: 7, Others: []uint64{0, 110}, Found: []uint64{0, 110}, Unnoted: 1})
 	want("in the next process", exchange(open(first, second), 5, 120), nil)
@@ -208,6 +216,11 @@ func tallyChangesCounters(t *testing.T, s Subject) {
 	want("after Redeclare", exchange(both, 6, 130), &mapwatch.TallyMismatch{Mark: 7, Others: []uint64{5, 0}, Found: []uint64{5, 120}, Unnoted: 2})
 	want("with the first counter only", exchange(open(first), 6), nil)
 	want("with the counter of the beginning", exchange(open(second), 130), &mapwatch.TallyMismatch{Mark: 7, Others: []uint64{0}, Found: []uint64{130}, Unnoted: 1})
+	must(t, m.VoidNotes())
+	must(t, m.VoidNotes())
+	last := open(second)
+	wantNoted("after VoidNotes", last, 0, true)
+	want("after VoidNotes", exchange(last, 130), &mapwatch.TallyMismatch{Mark: 7, Others: []uint64{0}, Found: []uint64{130}, Unnoted: 1})
 }
 
 // tallyOfMostCounters has a real kernel verify the largest program.

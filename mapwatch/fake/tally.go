@@ -50,6 +50,32 @@ func (h *handle) Tally(counters []mapwatch.Counter, _ layout.Layout) (mapwatch.T
 func (c *tally) Author() uint64 { return c.h.m.notes.author }
 func (c *tally) Close() error   { return nil }
 
+// VoidNotes implements mapwatch.Map.
+func (h *handle) VoidNotes() error {
+	h.k.mu.Lock()
+	defer h.k.mu.Unlock()
+	if h.m.notes != nil {
+		h.m.notes.counters = nil
+	}
+	return nil
+}
+
+// Noted implements mapwatch.Tally.
+func (c *tally) Noted() (counters uint16, found bool) {
+	c.h.k.mu.Lock()
+	defer c.h.k.mu.Unlock()
+	all := c.h.m.notes
+	if len(all.byKey) == 0 && slices.Equal(all.counters, c.counters) {
+		return 0, false
+	}
+	for i, counter := range c.counters {
+		if slices.Contains(all.counters, counter) {
+			counters |= 1 << i
+		}
+	}
+	return counters, true
+}
+
 // Redeclare implements mapwatch.Tally.
 func (c *tally) Redeclare(counters uint16) {
 	c.h.k.mu.Lock()
