@@ -48,7 +48,9 @@ type binding struct {
 	forgotten bool
 	// resumed means that the map's entries were restored from the state directory.
 	resumed bool
-	frozen  bool // the kernel map takes no writes from agents
+	// ranBefore means that another member's report has shown an earlier run of this member with the map.
+	ranBefore bool
+	frozen    bool // the kernel map takes no writes from agents
 	// moving is set while elements are rewritten because this host's interface indexes or table rows were renumbered. Neither
 	// the old nor the new numbering fits all elements meanwhile.
 	moving      bool

@@ -43,6 +43,7 @@ type counts struct {
 	// checksInherited is set until the inherited counts of elements that no host has are ended.
 	checksInherited bool
 
+	expiry   heldExpiry
 	recounts recounts
 	// awaitedNew has the elements without an entry that a scan has found for a waiting caller.
 	awaitedNew map[string]struct{}
@@ -65,8 +66,13 @@ func (bd *binder) addCounts(b *binding, counters int) {
 	bd.maps.byName[c.Name], b.counts = store, &counts{of: b, store: store, sums: sums}
 	bd.maps.counts[&b.Map] = b.counts
 	b.counts.bind()
-	if reconcile.Loader(b.Loader) == reconcile.LoaderCopies { // formerMaps knows better if the map has a past.
+	// formerMaps knows better if it has the map's saved state.
+	switch t := b.Translation(); {
+	case t == nil: // The kernel map of the earlier run is gone.
 		sums.Replaced()
+	case t.KeepsNotes():
+		noted, hasNotes := t.Noted()
+		sums.SetProvenanceByNotes(noted, hasNotes, reconcile.Loader(b.Loader))
 	}
 }
 
@@ -110,12 +116,13 @@ func (c *counts) detachedSince() int64 {
 
 // countsFeature keeps the sums in the kernel maps.
 type countsFeature struct {
-	host    feature.Host
-	maps    *table
-	self    string
-	ready   func() bool          // ready reports whether this member has exchanged with another one, or is alone.
-	clocks  func() clock.Members // safe for concurrent use
-	execute func(store *binding) // saves and sends the changes of a store
+	host     feature.Host
+	maps     *table
+	self     string
+	progress *progress
+	ready    func() bool          // ready reports whether this member has exchanged with another one, or is alone.
+	clocks   func() clock.Members // safe for concurrent use
+	execute  func(store *binding) // saves and sends the changes of a store
 	// spend is detect.Scanner.SpendOnExchanges.
 	spend func(work time.Duration) (usedUp bool)
 }
@@ -147,7 +154,9 @@ func (x *countsFeature) Subscribe(on *feature.Hooks) {
 			x.execute(c.store) // Inherited counts must be on disk before the map's description.
 		}
 	})
+	on.Imported.Add(x.voidNotes)
 	on.Maintain.Add(x.checkInherited)
+	on.Maintain.Add(x.endExpired)
 	on.Maintain.Add(x.noteDetached)
 	on.Fault.Add(func(m *feature.Map) error {
 		if c := x.maps.counts[m]; c != nil && c.err != nil {
@@ -181,8 +190,8 @@ func (x *countsFeature) exchange(c *counts, exchanged func(element []byte)) {
 	if t == nil {
 		return
 	}
-	// Until the other hosts' counts are known, an exchange would briefly remove them from the sums in the kernel map.
-	if c.known = c.known || x.host.Filled(c.store.Name); !c.known {
+	c.known = c.known || x.host.Filled(c.store.Name)
+	if !x.hasWholeSums(c) {
 		return
 	}
 	how := x.counting(c)
@@ -219,6 +228,14 @@ func (x *countsFeature) exchange(c *counts, exchanged func(element []byte)) {
 	}
 }
 
+// hasWholeSums reports whether exchanges may run. Until the other hosts' counts are known, an exchange
+// would briefly remove them from the sums in the kernel map. And amid the first sync after a restart,
+// it could lower a number whose seed is still to come.
+func (x *countsFeature) hasWholeSums(c *counts) bool {
+	hasReceived := c.store.State.Counters.Remote > 0
+	return c.known && (c.synced || !hasReceived || x.ready())
+}
+
 // noteAltered keeps the next scan from taking the agent's addition to an element for a use.
 func (c *counts) noteAltered(element []byte) {
 	if c.of.Refresh == 0 { // No use matters, and the search is slow in a large store.
@@ -229,10 +246,21 @@ func (c *counts) noteAltered(element []byte) {
 	}
 }
 
+// voidNotes tells any later agent that the kernel's notes have missed writes, if a map is replicated
+// without them. That agent may have no state.
+func (x *countsFeature) voidNotes(m *feature.Map) {
+	if m.Kernel == nil || m.Translation().KeepsNotes() {
+		return
+	}
+	if err := m.Kernel.VoidNotes(); err != nil { // Most such maps never had a counter.
+		x.host.Log.Debug("cannot void the notes about former counters", "map", m.Name, "error", err)
+	}
+}
+
 // checkInherited ends the counts of the elements that were deleted while no agent replicated the map.
 func (x *countsFeature) checkInherited(_ context.Context, m *feature.Map, _ int64) {
 	c := x.maps.counts[m]
-	if c == nil || !c.checksInherited || !c.synced || m.Stage != feature.Live || !x.host.Filled(m.Name) {
+	if c == nil || !c.checksInherited || !c.synced || m.Stage != feature.Live || !x.host.Filled(m.Name) || x.keepsExpired(c) {
 		return
 	}
 	c.checksInherited = false
@@ -266,6 +294,10 @@ func (x *countsFeature) counting(c *counts) reconcile.Counting {
 	how.Elements, how.Synced = c.of.State, c.synced
 	how.Loader = reconcile.Loader(c.of.Loader)
 	how.DetachedAt = c.detachedAt
+	how.KeepsExpired = x.keepsExpired(c)
+	if c.sums.Provenance() != nil {
+		how.SharedBefore = c.of.ranBefore || c.store.ranBefore || x.progress.cluster.Layouts(c.of.Name) != nil
+	}
 	how.SendOnly, how.ReceiveOnly = c.of.Direction == DirectionSend, c.of.Direction == DirectionReceive
 	return how
 }
@@ -311,10 +343,11 @@ func (x *countsFeature) prepare(c *counts, r reconcile.Ready) {
 		return
 	}
 	t := c.of.Translation()
+	exchanges := x.hasWholeSums(c)
 	for i := range r.Write {
 		// No exchange runs yet that would notice a deleted element. With the old element's counts still on record, the new
 		// element would look like a counter that a program has reset.
-		if op := &r.Write[i]; !op.Delete && !c.known {
+		if op := &r.Write[i]; !op.Delete && !exchanges {
 			if _, err := t.Lookup(op.Key); errors.Is(err, mapwatch.ErrNotFound) {
 				t.Forget(op.Key)
 			}
@@ -324,9 +357,10 @@ func (x *countsFeature) prepare(c *counts, r reconcile.Ready) {
 	x.exchange(c, c.recount) // forgets elements that a program has deleted, and that come back now
 	// This comes last, so that the exchange does not take a doomed element for a new one.
 	evicts := t.Counting().Evicts
+	keepsShares := x.keepsExpired(c)
 	for i := range r.Write {
 		op := &r.Write[i]
-		if op.Delete {
+		if op.Delete && !keepsShares {
 			c.sums.End(op.Key)
 		}
 		if op.Delete && !evicts {

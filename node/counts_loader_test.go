@@ -150,3 +150,44 @@ func TestCopyNeverWinsOverMissedReset(t *testing.T) {
 		}
 	}
 }
+
+// A loader copies the sum, which changes before the pin moves.
+func TestOutdatedCopyNeverRaisesSum(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		fields string
+		sum    uint64
+	}{{plainFields, 901}, {plainFields, 899}, {plainFields, 0}, {quotaFields, 901}, {quotaFields, 5}} {
+		for name, restart := range map[string]func(*nodetest.Host){
+			"running":       nil,
+			"stopped":       func(*nodetest.Host) {},
+			"without state": func(h *nodetest.Host) { h.Disk = fakefs.New() },
+		} {
+			for _, kills := range []bool{false, true} {
+				if restart == nil && kills {
+					continue
+				}
+				t.Run(fmt.Sprint(c, name, kills), func(t *testing.T) {
+					synctest.Test(t, func(t *testing.T) {
+						hosts := startQuota(t, 1, c.fields, func(*node.Config) {})
+						addQuota(t, hosts[0], 900)
+						hosts.want(t, "at first", 900)
+						writeQuota(t, hosts[0], c.sum)
+						hosts.want(t, "after the copy", c.sum)
+						if restart != nil {
+							hosts[1].Down(kills)
+							restart(hosts[1])
+						}
+						load(t, hosts[1], 900)
+						if restart != nil {
+							hosts[1].Up()
+						}
+						hosts.want(t, "in the new map", c.sum)
+						hosts.add(t, 1)
+						hosts.want(t, "three packets later", c.sum+3)
+					})
+				})
+			}
+		}
+	}
+}

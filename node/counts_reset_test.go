@@ -241,8 +241,8 @@ func TestCopiedCountsAreNoTraffic(t *testing.T) {
 		found, want uint64
 	}{
 		{plainFields, 900, 900},
-		{plainFields, 905, 905},
-		{plainFields, 5, 905},
+		{plainFields, 905, 900},
+		{plainFields, 5, 900},
 		{quotaFields, 900, 900},
 		{quotaFields, 5000, 5000},
 		{quotaFields, 895, 900},

@@ -124,7 +124,7 @@ func (s *countScan) read(chunk scan.Chunk) {
 	s.x.exchange(c, func([]byte) {})
 	// With a direction, an exchange may leave a counter different. Until the sums are known, the
 	// elements stay queued, and become recounts with their exchange.
-	if s.how.SendOnly || s.how.ReceiveOnly || !c.known {
+	if s.how.SendOnly || s.how.ReceiveOnly || !s.x.hasWholeSums(c) {
 		return
 	}
 	for _, i := range differing {

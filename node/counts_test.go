@@ -243,13 +243,14 @@ func TestCountsSetToZero(t *testing.T) {
 	})
 }
 
-// TestCountsInNewMap checks that counters get their sums back after a boot or in a replaced map, plus what the new map has
-// counted by then.
+// TestCountsInNewMap checks that counters get their sums back after a boot or in a replaced map. With loader=fresh, they also
+// get what the new map has counted by then.
 func TestCountsInNewMap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
 		hosts := []*nodetest.Host{prepareCounting(r, 0, mapwatch.TypeHash), prepareCounting(r, 1, mapwatch.TypeHash)}
 		for _, l := range hosts {
+			l.Config.Maps[0].Loader = "fresh"
 			l.Up()
 		}
 		nodetest.Pass(5 * time.Second)

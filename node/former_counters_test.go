@@ -139,6 +139,12 @@ func TestCounterIsDeclaredAgainWhileHostIsAway(t *testing.T) {
 	})
 }
 
+func byLosingState(_ *testing.T, h *nodetest.Host, maps []node.MapConfig) {
+	h.Down(false)
+	h.Disk, h.Config.Maps = fakefs.New(), maps
+	h.Up()
+}
+
 // Without state, only the kernel's notes say which counter is new.
 func TestCounterIsAddedWithoutState(t *testing.T) {
 	t.Parallel()
@@ -146,11 +152,180 @@ func TestCounterIsAddedWithoutState(t *testing.T) {
 		hosts := startCounters(t, mapwatch.TypeHash, quotaFields)
 		addSecond(t, hosts[0], 10)
 		nodetest.Pass(30 * time.Second)
-		detour{withFields(bothCounters)}.take(t, hosts, hosts[0].Config.Maps[0], func(_ *testing.T, h *nodetest.Host, maps []node.MapConfig) {
+		detour{withFields(bothCounters)}.take(t, hosts, hosts[0].Config.Maps[0], byLosingState, func() { hosts.add(t, 1) })
+		hosts.wantBoth(t, "with a further counter", 909, 10)
+		for _, h := range hosts {
+			addSecond(t, h, 1)
+		}
+		hosts.wantBoth(t, "three packets later", 909, 13)
+		for _, h := range hosts[1:] { // The first host joins no other one, so it would start alone.
 			h.Down(false)
-			h.Disk, h.Config.Maps = fakefs.New(), maps
+			h.Disk = fakefs.New()
+			addSecond(t, h, 1)
+			addSecond(t, hosts[0], 1)
 			h.Up()
-		}, func() {})
-		hosts.wantBoth(t, "with a further counter", 900, 10)
+			nodetest.Pass(10 * time.Second)
+		}
+		hosts.wantBoth(t, "after further restarts", 909, 17)
+	})
+}
+
+func TestOnlyCounterIsDeclaredWithoutState(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		name, first, last string
+		together          bool // All agents stop before the first one has the counter.
+	}{
+		{"again", quotaFields, quotaFields, false},
+		{"again, plain", plainFields, plainFields, false},
+		{"again, together", quotaFields, quotaFields, true},
+		{"for the first time", "", quotaFields, false},
+		{"for the first time, plain", "", plainFields, false},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				hosts := startCounters(t, mapwatch.TypeHash, c.first)
+				first := hosts[0].Config.Maps[0]
+				detour{withFields("")}.take(t, hosts, first, byLosingState, func() {})
+				writeQuota(t, hosts[0], 930)
+				hosts.want(t, "as a plain field", 930)
+				declare := byLosingState
+				if c.together {
+					for _, h := range hosts {
+						h.Down(false)
+					}
+					declare = func(_ *testing.T, h *nodetest.Host, maps []node.MapConfig) {
+						h.Disk, h.Config.Maps = fakefs.New(), maps
+						h.Up()
+					}
+				}
+				detour{withFields(c.last)}.take(t, hosts, first, declare, func() {})
+				hosts.want(t, "as a counter", 930)
+				hosts.add(t, 1)
+				hosts.want(t, "three packets later", 933)
+			})
+		})
+	}
+}
+
+// The third host is away while the others remove the second counter and declare it again. It returns
+// with shares that their plain number already includes, also with one of a replaced kernel map.
+func TestSecondCounterReturnsWhileHostIsAway(t *testing.T) {
+	t.Parallel()
+	const keys = 1000 // The counts of so many elements arrive in several frames.
+	stop := func(hosts quotaHosts) { hosts[2].Down(false) }
+	cutOff := func(hosts quotaHosts) { quotaHosts{hosts[2], hosts[0], hosts[1]}.cutOff() }
+	heal := func(hosts quotaHosts) { hosts[0].Rig.Net.Heal() }
+	start := func(hosts quotaHosts) { hosts[2].Up() }
+	startEmpty := func(hosts quotaHosts) {
+		hosts[2].Disk = fakefs.New()
+		hosts[2].Up()
+	}
+	for _, c := range []struct {
+		name          string
+		leave, arrive func(quotaHosts)
+		change        mapChange
+		first, second uint64 // second is the least sum of the second counter. No sum may exceed 95.
+	}{
+		{"stopped, reloads", stop, start, byReload, 95, 95},
+		{"stopped, restarts", stop, start, byRestart, 95, 95},
+		{"stopped, its state is lost", stop, startEmpty, byReload, 95, 95},
+		{"stopped, their state is lost", stop, start, byLosingState, 95, 95},
+		{"stopped, all state is lost", stop, startEmpty, byLosingState, 75, 95}, // Only state has the replaced map's 20.
+		{"cut off", cutOff, heal, byReload, 95, 90},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				hosts := startQuota(t, 1, bothCounters, func(*node.Config) {})
+				replace := func(h *nodetest.Host) {
+					shape := h.Map.Shape()
+					shape.MaxEntries = keys
+					h.Map = h.Kernel.AddMap(shape)
+					nodetest.Pass(20 * time.Second)
+				}
+				countAll := func(h *nodetest.Host, n uint64) {
+					for key := range keys {
+						countIn(t, h, key, n)
+						if err := h.Map.Add(countedKey(key), 8, 4, n, 0); err != nil {
+							t.Fatal(err)
+						}
+					}
+					nodetest.Pass(20 * time.Second)
+				}
+				want := func(when string, first, least, most uint64) {
+					nodetest.Pass(time.Minute)
+					for key := range keys {
+						value := readCounted(hosts[0], key)
+						second := uint64(binary.NativeEndian.Uint32(value[8:]))
+						for _, h := range hosts {
+							if got := readCounted(h, key); string(got) != string(counted(first, uint32(second), 0)) || second < least || second > most {
+								t.Fatalf("%s, %s has %x at key %d, want %d and %d to %d", when, h.Name, got, key, first, least, most)
+							}
+						}
+					}
+				}
+				for _, h := range hosts {
+					replace(h)
+				}
+				countAll(hosts[2], 20)
+				replace(hosts[2])
+				for i, n := range []uint64{30, 30, 10} {
+					countAll(hosts[i], n)
+				}
+				c.leave(hosts)
+				detour{withFields(quotaFields), unchanged}.take(t, hosts[:2], hosts[0].Config.Maps[0], c.change, func() { nodetest.Pass(time.Minute) })
+				countAll(hosts[2], 5)
+				c.arrive(hosts)
+				want("with all hosts", c.first, c.second, 95)
+				for _, h := range hosts {
+					countAll(h, 1)
+				}
+				want("three packets later", c.first+3, c.second+3, 98)
+			})
+		})
+	}
+}
+
+// The plain number is zero, so no seed clears the old shares that the third host brings back.
+func TestZeroedCounterReturnsWhileHostIsAway(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		hosts := startCounters(t, mapwatch.TypeHash, bothCounters)
+		for _, h := range hosts {
+			addSecond(t, h, 10)
+		}
+		hosts[2].Down(false)
+		first := hosts[0].Config.Maps[0]
+		detour{withFields(quotaFields)}.take(t, hosts[:2], first, byReload, func() {})
+		writeQuota(t, hosts[0], 900)
+		hosts[:2].wantBoth(t, "as a plain field", 900, 0)
+		detour{unchanged}.take(t, hosts[:2], first, byReload, func() { nodetest.Pass(time.Minute) })
+		addQuota(t, hosts[2], 5)
+		hosts[2].Up()
+		hosts.wantBoth(t, "with all hosts", 905, 10)
+	})
+}
+
+// The program counts in both counters of its new map before the agent has read that map.
+func TestNewCounterOfConvertedMapEndsNoShares(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		hosts := startConverting(t, 1, 2, func(c *node.Config) { c.Maps[0].Fields = "value.hits: count up" })
+		hosts[1].hit(client, 500)
+		nodetest.Pass(noticed)
+		for i, h := range hosts {
+			h.Down(false)
+			h.Config.Maps[0].Fields = "value.hits: count up\nvalue.port: count up"
+			h.pin(grownStruct)
+			h.write(client, map[string]uint64{"port": 1})
+			h.Up()
+			nodetest.Pass(20 * time.Second)
+			if i == 0 {
+				hosts[1].hit(client, 5)
+				nodetest.Pass(noticed)
+			}
+		}
+		wantColumn(t, "hits", map[int]uint64{client: 505}, hosts...)
+		wantColumn(t, "port", map[int]uint64{client: 1}, hosts...)
 	})
 }

@@ -253,6 +253,7 @@ func (pr *progress) learn(b *binding, r crdt.Report, complete bool) {
 		believed = wall + int64(pr.clock.maxSkew)
 	}
 	for _, m := range r.Marks {
+		b.ranBefore = b.ranBefore || (m.Member == pr.self && pr.isOfEarlierRun(m))
 		// Another member knows a later watermark of this member, which an earlier run published before its state was lost. Adopt
 		// that watermark. If this host's clock is behind, both runs stamp their changes just after it, so a random offset keeps
 		// their versions apart.
@@ -266,6 +267,12 @@ func (pr *progress) learn(b *binding, r crdt.Report, complete bool) {
 	}
 	b.State.Store.Learn(r, complete, wall, pr.busy(&b.Map))
 	b.State.Stamps.SetWatermark(pr.promise)
+}
+
+// isOfEarlierRun reports whether a mark of this member shows a stop, or a watermark from before this run's first one.
+func (pr *progress) isOfEarlierRun(m crdt.Mark) bool {
+	first := pr.clock.wall(pr.clock.openedAt) - int64(promiseLag)
+	return m.Out > 0 || (m.Has > 0 && m.Has < first)
 }
 
 // warnOfForgotten warns once if deleted entries may come back. That is the case if this run began with elements but without

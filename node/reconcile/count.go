@@ -32,6 +32,7 @@ import (
 //	count_reset.go       resets and deletes, which end all shares of an element
 //	count_exchange.go    how the sums reach the kernel map, and what its numbers mean
 //	count_provenance.go  numbers that a kernel map had before the agent counted in it
+//	count_seed.go        a counter that is declared beside others
 //	count_lru.go         sums in a map that evicts elements
 //	count_window.go      counters that programs reset all the time
 
@@ -63,6 +64,8 @@ type Counts struct {
 	due      []string            // the elements whose counters must be read and updated in the kernel map
 	retries  []mapwatch.TallyOp  // These operations resolve mismatches, and come before those of due.
 	deferred map[string]struct{} // These elements wait for ReadDeferred.
+
+	seedAuthors int // No element has had a seed of seedAuthor(seedAuthors) or a later one.
 
 	provenance provenance
 	guesses    Guesses
@@ -192,7 +195,11 @@ func (c *Counts) store(e crdt.Entry) (crdt.Slot, bool, error) {
 	if err != nil || !won {
 		return slot, false, err
 	}
-	c.authors[authorOf(e.Key)] = struct{}{}
+	author := authorOf(e.Key)
+	c.authors[author] = struct{}{}
+	if author.isSeed() {
+		c.seedAuthors = max(c.seedAuthors, int(author[len(author)-1])+1)
+	}
 	s := c.sumOf(elementOf(e.Key))
 	addNumbers(s.totals, before, -1)
 	addNumbers(s.totals, e.Value, 1)
@@ -216,9 +223,13 @@ func (c *Counts) publish(e crdt.Entry) {
 // receive implements Map.Receive for the Map of a Counts.
 func (c *Counts) receive(e crdt.Entry, from string) (crdt.Slot, bool, error) {
 	postponed := c.postpones(e)
+	seeded := c.newlySeeded(e)
 	slot, won, err := c.merge(e)
 	if !won {
 		return slot, false, err
+	}
+	if seeded != 0 {
+		c.clearOwn(elementOf(e.Key), seeded&c.seeded(elementOf(e.Key)))
 	}
 	if postponed {
 		c.sumOf(elementOf(e.Key)).postponed = true
@@ -230,15 +241,16 @@ func (c *Counts) receive(e crdt.Entry, from string) (crdt.Slot, bool, error) {
 	return slot, true, nil
 }
 
-// postpones offers the element of a received entry to Postpones. A reset or the end of a share never
-// waits, because it may leave the numbers as they are, and only change the kernel's note.
+// postpones offers the element of a received entry to Postpones. A reset, a seed or the end of a share
+// never waits, because it may leave the numbers as they are, and only change the kernel's note.
 func (c *Counts) postpones(e crdt.Entry) bool {
 	if c.Postpones == nil || e.Deleted || len(e.Key) != len(c.key) {
 		return false
 	}
 	s := c.sums[string(elementOf(e.Key))]
 	g, _ := generationOf(e.Version)
-	onlyAdds := s != nil && s.live > 0 && s.generation == g && authorOf(e.Key) != baseAuthor
+	resets := authorOf(e.Key) == baseAuthor || authorOf(e.Key).isSeed()
+	onlyAdds := s != nil && s.live > 0 && s.generation == g && !resets
 	return onlyAdds && c.Postpones(elementOf(e.Key))
 }
 
@@ -295,17 +307,21 @@ func (c *Counts) Inherit(earlier *crdt.Store, floor int64, columns []int) {
 	}
 }
 
-// EndWithoutEntry drops the counts of the elements that have no entry in elements, and have not been
-// counted in since the wall time before. A later share may have overtaken its entry.
+// EndWithoutEntry drops the counts of the elements that have no live entry in elements, and have not
+// been counted in since the wall time before. A later share may have overtaken its entry.
 func (c *Counts) EndWithoutEntry(elements *Map, before int64) {
 	for key := range c.Elements() {
 		element := []byte(key)
-		_, known := elements.Store.Find(element)
-		if !known && c.Latest(element).Time.Wall < before {
+		e, known := elements.Store.Get(element)
+		isLive := known && !e.Deleted
+		if !isLive && c.Latest(element).Time.Wall < before {
 			c.End(element)
 		}
 	}
 }
+
+// Len returns about how many elements have counts.
+func (c *Counts) Len() int { return len(c.sums) }
 
 // Sum returns what all authors together have added to each counter of an element, or nil if they have added nothing. The result
 // is valid until the next event.

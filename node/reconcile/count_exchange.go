@@ -42,6 +42,12 @@ type Counting struct {
 	// Exchanged is the boot time at which the kernel finished the latest operations of Counts.Due.
 	Exchanged int64
 	Loader    Loader
+	// SharedBefore says that the cluster knows an earlier run of this member, or has another layout of
+	// the map. It matters only for numbers that are FromUnknown.
+	SharedBefore bool
+	// KeepsExpired says that an element keeps its shares when it expires, because hosts with another
+	// layout may still use it. The caller ends them later, by Counts.EndWithoutEntry.
+	KeepsExpired bool
 	// DetachedAt is the wall time from which this host's programs have had no kernel map with the
 	// sums, or 0.
 	DetachedAt int64
@@ -135,7 +141,7 @@ func (c *Counts) Due(limit int, how *Counting) (ops []mapwatch.TallyOp) {
 		if how.awaitsDelete(element) {
 			c.deferred[element] = struct{}{}
 		} else {
-			ops = append(ops, c.operation([]byte(element), how))
+			ops = append(ops, c.firstOperation([]byte(element), how))
 		}
 	}
 	c.ops = ops
@@ -148,6 +154,15 @@ func (c *Counts) Due(limit int, how *Counting) (ops []mapwatch.TallyOp) {
 		c.due = nil
 	}
 	return ops
+}
+
+// firstOperation is operation, but has resolve check the element's note if that may be outdated.
+func (c *Counts) firstOperation(element []byte, how *Counting) mapwatch.TallyOp {
+	op := c.operation(element, how)
+	if c.mayPredateSeeds(element) {
+		op.Mark = markProbe
+	}
+	return op
 }
 
 // operation returns the operation that gives an element its sums.
@@ -187,6 +202,9 @@ func isCounted(n uint64) bool { return n != 0 }
 func (c *Counts) Exchanged(op mapwatch.TallyOp, how *Counting, wall int64) (sent bool) {
 	s := c.sums[string(op.Key)]
 	sent = true
+	if op.Mark == markProbe {
+		op.Mark = s.generation.mark()
+	}
 	if found, is := errors.AsType[*mapwatch.TallyMismatch](op.Err); is {
 		if c.resolve(op, found, how, wall) {
 			return true
@@ -207,7 +225,7 @@ func (c *Counts) Exchanged(op mapwatch.TallyOp, how *Counting, wall int64) (sent
 	case mayBeLeftOver && slices.ContainsFunc(op.Own, isCounted) && !published:
 		s.unsent = op.Own
 		sent = false
-	case upgrades || (s.read && !slices.Equal(op.Own, c.totals(op.Key, c.author))):
+	case upgrades || isCleared(share) || (s.read && !slices.Equal(op.Own, c.totals(op.Key, c.author))):
 		c.put(op, how, wall)
 	}
 	s.read = false
@@ -225,8 +243,11 @@ func (c *Counts) Exchanged(op mapwatch.TallyOp, how *Counting, wall int64) (sent
 func (c *Counts) resolve(op mapwatch.TallyOp, element *mapwatch.TallyMismatch, how *Counting, wall int64) bool {
 	added := make([]uint64, c.counters) // Programs have added this much that no share has yet.
 	var raised, reset []uint64
+	outdated := c.outdatedBySeeds(&op, element)
+	element.Unnoted |= outdated
+	asksCluster := element.Unnoted != 0 || (element.Mark == markNone && c.provenance.isUnknown())
 	switch {
-	case element.Unnoted != 0 && !how.Synced:
+	case asksCluster && !how.Synced:
 		return false
 	case c.unnoted(element) == c.allCounters():
 		// The element is new, or is about to be deleted. Its entry will tell.
@@ -235,7 +256,7 @@ func (c *Counts) resolve(op mapwatch.TallyOp, element *mapwatch.TallyMismatch, h
 		if known && e.Deleted && !stays {
 			return false
 		}
-		raised = c.adopt(op.Key, element, added, how)
+		raised = c.adopt(op.Key, element, outdated, added, how)
 		if raised != nil && !how.Synced {
 			return false
 		}
@@ -264,7 +285,7 @@ func (c *Counts) resolve(op mapwatch.TallyOp, element *mapwatch.TallyMismatch, h
 			}
 		}
 		if reset == nil && element.Unnoted != 0 {
-			raised = c.adopt(op.Key, element, added, how)
+			raised = c.adopt(op.Key, element, outdated, added, how)
 		}
 		if reset != nil && how.Evicts && !how.hasWrapped(&op, element) {
 			reset = nil
@@ -276,14 +297,14 @@ func (c *Counts) resolve(op mapwatch.TallyOp, element *mapwatch.TallyMismatch, h
 	}
 	switch {
 	case raised == nil:
-	case !c.keepsCounter(element):
+	case !c.keepsCounter(op.Key, element, raised):
 		reset = c.raisedSums(op.Key, added, raised, how)
 		if element.Mark > op.Mark && !how.ReceiveOnly {
 			// An absent host may have shares of a generation that only the void note remembers.
 			c.sumOf(op.Key).generation = generation(element.Mark - markGeneration)
 		}
 	case !how.ReceiveOnly:
-		c.raiseSeed(op.Key, raised, wall)
+		c.sow(op.Key, raised, wall)
 		op = c.operation(op.Key, how)
 	}
 	if reset != nil {
@@ -297,6 +318,9 @@ func (c *Counts) resolve(op mapwatch.TallyOp, element *mapwatch.TallyMismatch, h
 		op = c.operation(op.Key, how)
 		op.Rising = math.MaxUint16
 	}
+	if element.Unnoted != 0 && !how.ReceiveOnly {
+		c.renewShare(op, how, wall)
+	}
 	for i, n := range added {
 		op.Own[i] += n
 	}
@@ -304,6 +328,15 @@ func (c *Counts) resolve(op mapwatch.TallyOp, element *mapwatch.TallyMismatch, h
 	op.Err = nil
 	c.retries = append(c.retries, op)
 	return true
+}
+
+// renewShare gives this host's share a new version after a counter was declared again. A host that was
+// away has the present version with that counter's old total, which would win and look like a fall.
+func (c *Counts) renewShare(op mapwatch.TallyOp, how *Counting, wall int64) {
+	share, known := c.entry(op.Key, c.author)
+	if known && !share.Deleted && !isCleared(share) { // Exchanged publishes a cleared share.
+		c.put(op, how, wall)
+	}
 }
 
 // put publishes this host's share, which op has read.
@@ -316,7 +349,7 @@ func (c *Counts) put(op mapwatch.TallyOp, how *Counting, wall int64) {
 		}
 	}
 	g := c.sums[string(op.Key)].generation
-	e := crdt.Entry{Key: keyOf(op.Key, c.author), Version: c.stamp(op.Key, c.author, wall)}
+	e := crdt.Entry{Key: keyOf(op.Key, c.author), Version: c.stamp(op.Key, c.author, c.afterSeeds(op.Key, wall))}
 	if op.Mark >= markGeneration {
 		e.Version = g.name(e.Version)
 	}

@@ -82,7 +82,7 @@ func (how *Counting) hasWrapped(op *mapwatch.TallyOp, element *mapwatch.TallyMis
 // tombstone, or because an agent was killed between the two. It checks a random part of the elements,
 // so call it now and then.
 func (c *Counts) EndOrphans(how *Counting) {
-	if !how.Evicts || !how.Synced {
+	if !how.Evicts || !how.Synced || how.KeepsExpired {
 		return
 	}
 	// A share can overtake its entry. But all entries up to the floor have arrived.

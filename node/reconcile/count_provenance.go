@@ -19,6 +19,8 @@ import (
 //   - A counter is declared when the configuration makes a field a counter. A note does not cover
 //     the counters that were declared after it.
 //   - A number wins over its sum if the sum is raised to that number, instead of adding it.
+//
+// A sum must never be too high. So a number that may be a copy never adds, unless the user says so.
 
 // Provenance says where those numbers of a counter come from that no note covers. Agents save these
 // strings to disk, so their spelling must not change.
@@ -36,10 +38,13 @@ const (
 	// FromKept means that the counter has stayed declared while others were added or removed. The
 	// kernel's notes still hold for it, and programs have counted the numbers that have no note.
 	FromKept Provenance = "kept"
+	// FromUnknown means that neither the saved state nor the kernel knows the map's past. The numbers
+	// are FromPrograms, unless the cluster shows that they may be copies.
+	FromUnknown Provenance = "unknown"
 )
 
 // Loader is what the user has said about the numbers in a new kernel map. A copy and a new count look
-// alike, so without a Loader any rule is a guess.
+// alike, so without a Loader new counts can be lost.
 type Loader string
 
 const (
@@ -47,20 +52,11 @@ const (
 	LoaderCopies Loader = "copies" // The numbers may include earlier sums.
 )
 
-// seedAuthor is in the key of an element's seed. A seed has the starting number of a counter that
-// was declared while other counters of the element were in use. Each host finds about the same
-// number, which must count once. So the seed is one share that all members write, and the last
-// writer wins. A reset would also count the number once, but it would end the shares of the other
-// counters, to which hosts with the former configuration still add.
-//
-// HAZARD: a counter is removed and declared again beside another one, and a host is away during both
-// changes. Its old shares then add to the seed, so the counter is too high until the next reset.
-var seedAuthor = Author{0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xfe}
-
 // provenance is what a Counts knows about the numbers of a kernel map, until it has read them all.
 type provenance struct {
 	of        []Provenance // of has the Provenance of each counter. nil means FromKept for all.
 	newMap    bool         // The numbers are in a kernel map that a loader has just made.
+	stateless bool         // The store began empty, see SetProvenanceByNotes.
 	lastKnown map[string]lastKnown
 }
 
@@ -70,24 +66,41 @@ type lastKnown struct {
 	generation generation
 }
 
-// Guesses counts the elements of a new kernel map for which the agent had to guess whether their
-// numbers are copies, because the user has set no Loader.
+// Guesses counts the elements of a new kernel map whose numbers the agent has taken for copies,
+// because the user has set no Loader.
 type Guesses struct {
 	Elements int
 	Example  []byte // Example is the key of one of them.
 }
 
-// from returns the Provenance of a counter that no note covers. redeclared says that the element
-// does have a note, but one from before the counter was declared.
-func (p *provenance) from(counter int, redeclared bool) Provenance {
+// provenanceOf returns the Provenance of a counter that no note covers. redeclared says that the
+// element does have a note, but one from before the counter was declared.
+func (c *Counts) provenanceOf(element []byte, counter int, redeclared bool, how *Counting) Provenance {
 	from := FromKept
-	if p.of != nil {
-		from = p.of[counter]
+	if c.provenance.of != nil {
+		from = c.provenance.of[counter]
 	}
-	if from == FromKept && redeclared { // The field's past is unknown, so the number may be a sum.
+	switch {
+	case from != FromKept && from != FromUnknown:
+		return from
+	case redeclared: // The field's past is unknown, so the number may be a sum.
 		return FromShared
+	case c.mayBeReplaced(element, how):
+		return FromReplaced
 	}
-	return from
+	return FromPrograms
+}
+
+// isUnknown reports whether the numbers are FromUnknown. That holds for all counters or for none.
+func (p *provenance) isUnknown() bool { return slices.Contains(p.of, FromUnknown) }
+
+// mayBeReplaced reports whether numbers that are FromUnknown may be copies. The last host of a
+// roll-out meets no other layout, but it finds the base or the seed that the first host has written.
+func (c *Counts) mayBeReplaced(element []byte, how *Counting) bool {
+	if !c.provenance.isUnknown() {
+		return false
+	}
+	return how.SharedBefore || c.sumOf(element).generation > 0 || c.seeded(element) != 0
 }
 
 func (p *provenance) forget(element []byte) { delete(p.lastKnown, string(element)) }
@@ -111,6 +124,28 @@ func (c *Counts) SetProvenance(of []Provenance) {
 func (c *Counts) SetProvenanceOfNewMap(of []Provenance) {
 	c.SetProvenance(of)
 	c.provenance.newMap = true
+}
+
+// SetProvenanceByNotes is SetProvenance for a Counts without saved state. noted and hasNotes are the
+// results of mapwatch.Tally.Noted.
+func (c *Counts) SetProvenanceByNotes(noted uint16, hasNotes bool, loader Loader) {
+	of := make([]Provenance, c.counters)
+	for i := range of {
+		switch {
+		case loader == LoaderCopies:
+			of[i] = FromReplaced
+		case noted>>i&1 != 0:
+			of[i] = FromKept
+		case hasNotes:
+			of[i] = FromShared
+		case loader == LoaderFresh:
+			of[i] = FromPrograms
+		default:
+			of[i] = FromUnknown
+		}
+	}
+	c.SetProvenance(of)
+	c.provenance.stateless = true
 }
 
 // TakeGuesses returns the Guesses and forgets them. It returns none until SetProvenance(nil) has
@@ -140,7 +175,8 @@ func (c *Counts) allCounters() uint16 { return uint16(1<<c.counters - 1) }
 
 // adopt decides what the unnoted numbers of an element mean. It writes the new traffic into added.
 // If numbers win over their sums, it returns by how much they raise each sum, and otherwise nil.
-func (c *Counts) adopt(element []byte, mismatch *mapwatch.TallyMismatch, added []uint64, how *Counting) (raised []uint64) {
+// outdated is the result of outdatedBySeeds.
+func (c *Counts) adopt(element []byte, mismatch *mapwatch.TallyMismatch, outdated uint16, added []uint64, how *Counting) (raised []uint64) {
 	sums := make([]uint64, c.counters)
 	copy(sums, c.Sum(element))
 	last := make([]uint64, c.counters)
@@ -151,38 +187,39 @@ func (c *Counts) adopt(element []byte, mismatch *mapwatch.TallyMismatch, added [
 			continue
 		}
 		sum, had := how.fit(i, sums[i]), how.fit(i, last[i])
-		from := c.provenance.from(i, mismatch.Mark != markNone)
+		from := c.provenanceOf(element, i, mismatch.Mark != markNone, how)
+		isOutdated := outdated>>i&1 != 0
 		mayBeCopy := from == FromShared || from == FromReplaced
 		beganAtZero := c.provenance.newMap && how.Loader == LoaderFresh
 		switch {
+		case isOutdated:
+			raised[i] = max(found, sum) - sum
 		case !mayBeCopy || beganAtZero:
 			// Programs of this host have counted the whole number.
 			added[i] = found
-		case from == FromReplaced && c.missedReset(element, how):
-			// The number is ignored, because a copy would bring back what the reset has wiped.
-		case from == FromShared || how.rises(i):
-			// The larger of number and sum wins. A shared number must count once, and a copy of a
-			// rising counter does not exceed the sum.
+		case from == FromReplaced && c.mayUndoFall(element, i, how):
+			// The number is ignored, because a copy would bring back what was wiped or subtracted.
+		case from == FromShared || how.rises(i) || found > had:
+			// The larger of number and sum wins, so the number counts once. Up to the last known sum,
+			// a copy of a plain counter must not raise a sum that has fallen since.
 			raised[i] = max(found, sum) - sum
-		case how.Loader == LoaderCopies:
-			// The number never adds. Up to the last known sum, it is only a copy, and must not raise
-			// a sum that has fallen since.
-			if found > had {
-				raised[i] = max(found, sum) - sum
-			}
-		case found >= had:
-			// Without a Loader, a number that reaches the last known sum is taken for a copy of that
-			// sum plus new counts.
-			added[i] = found - had
-		default:
-			// A smaller number is taken for a count from zero.
-			added[i] = found
 		}
 	}
 	if !slices.ContainsFunc(raised, isCounted) {
 		return nil
 	}
 	return raised
+}
+
+// mayUndoFall reports whether a number in a new kernel map may have been copied before its sum fell.
+// LoaderCopies says that the copy is recent. Without a Loader, it can have any age.
+func (c *Counts) mayUndoFall(element []byte, counter int, how *Counting) bool {
+	if how.Loader != "" {
+		return c.missedReset(element, how)
+	}
+	wasReset := c.sumOf(element).generation > 0
+	wasCounted := c.Latest(element) != crdt.Version{}
+	return wasReset || (wasCounted && !how.rises(counter))
 }
 
 // missedReset reports whether an element was reset after the replaced kernel map last got its sums.
@@ -195,11 +232,12 @@ func (c *Counts) missedReset(element []byte, how *Counting) bool {
 	return whileDetached || c.sumOf(element).generation > c.provenance.lastKnown[string(element)].generation
 }
 
-// noteGuess adds an element to the Guesses if adopt had to guess. That is so if the kernel map is
-// new, no Loader is set, the element has a number other than 0, and there is a present or last known
+// noteGuess adds an element to the Guesses if adopt had to guess. That is so if the kernel map may
+// be new, no Loader is set, the element has a number other than 0, and there is a present or last known
 // sum of which that number may be a copy.
 func (c *Counts) noteGuess(element []byte, found []uint64, how *Counting) {
-	if !c.provenance.newMap || how.Loader != "" || !slices.ContainsFunc(found, isCounted) {
+	mayBeNew := c.provenance.newMap || c.mayBeReplaced(element, how)
+	if !mayBeNew || how.Loader != "" || !slices.ContainsFunc(found, isCounted) {
 		return
 	}
 	if c.Sum(element) == nil && c.provenance.lastKnown[string(element)].sums == nil {
@@ -210,10 +248,15 @@ func (c *Counts) noteGuess(element []byte, found []uint64, how *Counting) {
 }
 
 // keepsCounter reports whether some counter of an element was in use before the others were
-// declared. If so, its shares must stay, and numbers that win over their sums go into the seed
-// (raiseSeed). Otherwise they reset the element (raisedSums).
-func (c *Counts) keepsCounter(mismatch *mapwatch.TallyMismatch) bool {
-	return c.unnoted(mismatch) != c.allCounters() || slices.Contains(c.provenance.of, FromKept)
+// declared. If so, its shares must stay, and numbers that win over their sums are sown
+// (count_seed.go). Otherwise they reset the element (raisedSums).
+func (c *Counts) keepsCounter(element []byte, mismatch *mapwatch.TallyMismatch, raised []uint64) bool {
+	if c.unnoted(mismatch) != c.allCounters() || slices.Contains(c.provenance.of, FromKept) {
+		return true
+	}
+	// A new kernel map has no notes. There, the counters that have no sum yet are the new ones.
+	inUse := nonzero(c.Sum(element))
+	return inUse != 0 && inUse&nonzero(raised) == 0
 }
 
 // raisedSums returns the numbers to which an element is reset if found numbers win over their
@@ -225,14 +268,4 @@ func (c *Counts) raisedSums(element []byte, added, raised []uint64, how *Countin
 		sums[i] = how.fit(i, sums[i]+added[i]+raised[i])
 	}
 	return sums
-}
-
-// raiseSeed adds to the seed of an element.
-func (c *Counts) raiseSeed(element []byte, raised []uint64, wall int64) {
-	seed := c.totals(element, seedAuthor)
-	for i, n := range raised {
-		seed[i] += n
-	}
-	v := c.sumOf(element).generation.name(c.stamp(element, seedAuthor, wall))
-	c.publish(crdt.Entry{Key: keyOf(element, seedAuthor), Value: valueOf(seed), Version: v})
 }

@@ -73,7 +73,8 @@ func (c *Counts) baseGeneration(element []byte) generation {
 	return g
 }
 
-// merge merges an entry into the store, and turns the shares that have ended into tombstones.
+// merge merges an entry into the store, and turns the shares that have ended into tombstones. It also
+// clears the counters that a seed has reset.
 func (c *Counts) merge(e crdt.Entry) (crdt.Slot, bool, error) {
 	if len(e.Key) != len(c.key) {
 		return c.Map.Store.Merge(e) // The store refuses the entry.
@@ -103,7 +104,7 @@ func (c *Counts) merge(e crdt.Entry) (crdt.Slot, bool, error) {
 		e.Value = nil
 		e.Deleted = true
 	}
-	slot, won, err := c.store(e)
+	slot, won, err := c.store(c.afterClearing(e))
 	if !won {
 		return slot, false, err
 	}
@@ -116,6 +117,9 @@ func (c *Counts) merge(e crdt.Entry) (crdt.Slot, bool, error) {
 				c.drop(share, ownReset || authorOf(share.Key) == c.author)
 			}
 		}
+	}
+	if authorOf(e.Key).isSeed() {
+		c.rewrite(element, e.Version.Member == c.Map.member, c.afterClearing)
 	}
 	return slot, true, nil
 }
@@ -171,6 +175,9 @@ func (c *Counts) Deleted(tombstone crdt.Entry, how *Counting, wall int64) {
 	expire := how.Elements.options.Expire
 	expired := expire > 0 && ageOf(tombstone.Version, wall) >= expire/2
 	dropped := how.Evicts && Dropped(tombstone)
+	if expired && how.KeepsExpired {
+		return
+	}
 	isDelete := !expired && !dropped && !how.Elements.HasOwners()
 	if !how.Windows && isDelete {
 		c.resetByDelete(tombstone.Key, tombstone.Version)
