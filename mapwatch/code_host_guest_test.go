@@ -34,15 +34,13 @@ func setSysctl(t *testing.T, name, value string) {
 	})
 }
 
-// TestUsesOnAHardenedKernel wants the same facts from every kernel, with the capabilities of the unit,
-// and with those that an agent keeps if it scans.
+// TestUsesOnAHardenedKernel wants the same facts from every kernel, with the capabilities of the unit.
 func TestUsesOnAHardenedKernel(t *testing.T) {
 	setSysctl(t, "kernel.kptr_restrict", "2")
 	setSysctl(t, "kernel.unprivileged_bpf_disabled", "2")
 	setSysctl(t, "net.core.bpf_jit_harden", "1")
 	h := hostThatHasListed(t)
 	checkPurposes(t, h, unix.CAP_BPF, unix.CAP_PERFMON)
-	checkPurposes(t, h, unix.CAP_BPF)
 }
 
 // TestBlindedProgramHidesOnlyItsMaps: the kernel blinds the programs that it loads while

@@ -162,9 +162,9 @@ func hostThatHasListed(t *testing.T) *mapwatch.Host {
 	return h
 }
 
-// TestUsesOfLaterPrograms: an agent that scans has only CAP_BPF left when a program comes.
+// TestUsesOfLaterPrograms: the capabilities that an agent keeps are enough for a program that comes later.
 func TestUsesOfLaterPrograms(t *testing.T) {
-	checkPurposes(t, hostThatHasListed(t), unix.CAP_BPF)
+	checkPurposes(t, hostThatHasListed(t), unix.CAP_BPF, unix.CAP_PERFMON)
 }
 
 func TestUsesNamesTheMissingCapability(t *testing.T) {

@@ -96,7 +96,7 @@ func (r *sliceReader) readLocked(t kernelTable, first, limit int, buffer []byte)
 
 func (r *sliceReader) loadLocked() error {
 	if missing, _ := sys.MissingCapabilities(); len(missing) > 0 {
-		return fmt.Errorf("%w: this process lacks %s; an agent with --capture scan drops CAP_PERFMON at its start, so use --capture auto", ErrPermission, strings.Join(missing, " and "))
+		return fmt.Errorf("%w: this process lacks %s; run it with CAP_BPF and CAP_PERFMON", ErrPermission, strings.Join(missing, " and "))
 	}
 	if err := sys.PrepareKernelReads(); err != nil {
 		return err

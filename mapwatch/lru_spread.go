@@ -121,7 +121,6 @@ func (s *spreader) takeTurn(n int) (cpu, updates int) {
 }
 
 // openListCounter loads the program that counts lists, unless the Host has it, and tries it on m.
-// That takes CAP_PERFMON, which the process may give up after it has opened its maps.
 func (h *Host) openListCounter(m *hostMap, cpus int) {
 	h.listsOnce.Do(func() {
 		counter, err := openListCounter(cpus)

@@ -24,7 +24,7 @@ type hostMap struct {
 	zeros    []byte // what a delete writes into an array; nil for other types
 
 	key, value layout.Layout
-	noTypes    error // why the map's types could not be read; wraps EPERM if this process may not
+	noTypes    error // why the map's types could not be read
 
 	// Apply calls these: bpfWriteBatch and bpfWrite, except in tests that
 	// simulate refusals.

@@ -43,9 +43,8 @@ type Kernel interface {
 	Inner(target string) ([]string, error)
 
 	// Programs returns the loaded programs that use maps, without those of agents. A program uses an
-	// outer map, not those in it. Since Linux 5.9, with BTF. The first call of Programs or Uses needs
-	// CAP_BPF and CAP_PERFMON; once it has succeeded, both need only CAP_BPF. Errors: ErrPermission,
-	// ErrUnsupported.
+	// outer map, not those in it. Since Linux 5.9, with BTF, CAP_BPF and CAP_PERFMON. Errors:
+	// ErrPermission, ErrUnsupported.
 	Programs() ([]Program, error)
 
 	// Callees returns the IDs of the programs in a prog_array. It needs CAP_SYS_ADMIN. Errors:

@@ -80,9 +80,8 @@ func (h *Host) Match(pattern string) ([]string, error) {
 
 // Reopen implements Kernel. An id: target always leads to the same map.
 //
-// If capabilities were dropped since m was opened, the BTF of the new map may
-// not be readable. If its sizes are the same, it gets the Layouts of m: most
-// loaders replace a map by one of the same types.
+// If m has types and those of the new map cannot be read, the error wraps ErrPermission: the new map
+// may have the same sizes and another layout.
 func (h *Host) Reopen(m Map) (Map, error) {
 	old, ok := m.(*hostMap)
 	if !ok || old.host != h {
@@ -96,9 +95,10 @@ func (h *Host) Reopen(m Map) (Map, error) {
 		again.Close()
 		return nil, fmt.Errorf("open map %s again: %w: it still leads to map %d", old.shape.Target, ErrNotFound, old.shape.ID)
 	}
-	if errors.Is(again.noTypes, unix.EPERM) && again.shape.Type == old.shape.Type &&
-		again.shape.KeyBytes == old.shape.KeyBytes && again.shape.ValueBytes == old.shape.ValueBytes {
-		again.key, again.value = old.key, old.value
+	if again.noTypes != nil && old.value.Known() {
+		again.Close()
+		return nil, fmt.Errorf("open map %s again: %w: the types of map %d cannot be read (%w), so its layout is unknown; "+
+			"restart the agent with CAP_BPF and CAP_PERFMON, or before Linux 5.13 with CAP_SYS_ADMIN", old.shape.Target, ErrPermission, again.shape.ID, again.noTypes)
 	}
 	return again, nil
 }

@@ -163,3 +163,46 @@ func TestTypesNeedNoAdmin(t *testing.T) {
 		}
 	})
 }
+
+// TestReopenWithUnreadableTypes: a replacement of the same sizes can have its members elsewhere.
+func TestReopenWithUnreadableTypes(t *testing.T) {
+	need.Root(t)
+	path := filepath.Join(need.BPFFS(t), "typed")
+	pin := func(first, second string) {
+		u32 := &btf.Int{Name: "unsigned int", Size: 4}
+		value := &btf.Struct{Name: "value", Size: 8, Members: []btf.Member{{Name: first, Type: u32}, {Name: second, Type: u32, Offset: 32}}}
+		m, err := ebpf.NewMap(&ebpf.MapSpec{Type: ebpf.Hash, KeySize: 4, ValueSize: 8, MaxEntries: 4, Key: u32, Value: value})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer m.Close()
+		_ = os.Remove(path) // The first call finds no pin.
+		if err := m.Pin(path); err != nil {
+			t.Fatal(err)
+		}
+	}
+	pin("tenant", "port")
+	h := openHost(t)
+	old, err := h.Open(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer old.Close()
+	pin("port", "tenant")
+	withCapabilities(t, []int{unix.CAP_BPF}, func() {
+		if _, err := h.Reopen(old); !errors.Is(err, mapwatch.ErrPermission) || !strings.Contains(err.Error(), "CAP_PERFMON") {
+			t.Errorf("error is %v, want ErrPermission that names CAP_PERFMON", err)
+		}
+	})
+	withCapabilities(t, []int{unix.CAP_BPF, unix.CAP_PERFMON}, func() {
+		again, err := h.Reopen(old)
+		if err != nil {
+			t.Error(err)
+			return
+		}
+		defer again.Close()
+		if _, value := again.Layouts(); value.Fields[0].Name != "port" {
+			t.Errorf("the value has the type %+v", value)
+		}
+	})
+}

@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"os"
 	"sync"
 
 	"github.com/cilium/ebpf"
@@ -54,6 +55,13 @@ func (r *typeReader) read(m *ebpf.Map, info mapInfo) (*btf.Spec, error) {
 	}
 	r.id, r.types = info.btfID, types
 	return types, nil
+}
+
+// ProgramsCanReadKernel reports whether the kernel has BTF, and no lockdown hides its memory from BPF
+// programs. Otherwise only CAP_SYS_ADMIN can read the types of a map.
+func ProgramsCanReadKernel() bool {
+	_, err := os.Stat("/sys/kernel/btf/vmlinux")
+	return err == nil && sys.PrepareKernelReads() == nil
 }
 
 func typesByID(id uint32) (*btf.Spec, error) {

@@ -28,11 +28,14 @@ import (
 // older kernels the agent keeps the capability to raise that limit, even if a backport makes it unnecessary.
 const memlockUntil = 5<<8 | 11
 
+// typeReaderSince, Linux 5.13, is the first kernel on which CAP_PERFMON is enough to read the types of a map.
+const typeReaderSince = 5<<8 | 13
+
 // requirements are the facts that decide which capabilities the agent keeps. They hold for the agent's
 // whole life, because the agent opens and captures a map again whenever a loader replaces the map.
 type requirements struct {
 	kernel         int      // kernel is the Linux version, as major<<8 | minor.
-	loadsPrograms  bool     // loadsPrograms means that the agent may load BPF programs, for capture or for the fields of a map.
+	noKernelReads  bool     // noKernelReads means that BPF programs cannot read the kernel's memory.
 	symbols        bool     // symbols means that the hooks need addresses from /proc/kallsyms.
 	byID           bool     // byID means that a map is opened by ID, as id:, name: and inner maps are.
 	missingOuter   string   // missingOuter is the PATH of a target PATH/* if PATH does not exist, and so may become a map of maps.
@@ -47,7 +50,7 @@ func requirementsOf(o config.Options) (requirements, error) {
 	if err != nil {
 		return requirements{}, err
 	}
-	d := requirements{kernel: version, loadsPrograms: o.Config.Capture != mapwatch.ModeScan}
+	d := requirements{kernel: version, noKernelReads: !mapwatch.ProgramsCanReadKernel()}
 	d.symbols = o.Config.Capture != mapwatch.ModeScan && mapwatch.HooksNeedAddresses()
 	var files []string
 	var targets []string
@@ -60,7 +63,6 @@ func requirementsOf(o config.Options) (requirements, error) {
 		for _, a := range parsed.Allocators {
 			targets = append(targets, a.Target)
 		}
-		d.loadsPrograms = d.loadsPrograms || parsed.HasFields() || m.Profile != ""
 		for _, f := range parsed.FieldList {
 			if f.In != "" {
 				targets = append(targets, f.In)
@@ -198,10 +200,12 @@ func (d requirements) kept(has func(cap.Value) bool) []cap.Value {
 			kept = append(kept, v)
 		}
 	}
-	narrow := has(cap.BPF) && (has(cap.PERFMON) || !d.loadsPrograms)
+	narrow := has(cap.BPF) && has(cap.PERFMON)
+	// Only its types tell whether a later kernel map has the layout of the one that it replaces.
+	typesNeedAdmin := d.kernel < typeReaderSince || d.noKernelReads
 	keep(true, cap.BPF)
-	keep(d.loadsPrograms, cap.PERFMON)
-	keep(d.byID || !narrow, cap.SYS_ADMIN)
+	keep(true, cap.PERFMON)
+	keep(d.byID || typesNeedAdmin || !narrow, cap.SYS_ADMIN)
 	keep(d.kernel < memlockUntil, cap.SYS_RESOURCE)
 	keep(d.symbols, cap.SYSLOG)
 	keep(len(d.inaccessible) > 0, cap.DAC_OVERRIDE)

@@ -27,7 +27,7 @@ func TestKeptCapabilities(t *testing.T) {
 		}
 	}
 	few := []cap.Value{cap.BPF, cap.PERFMON}
-	pins := requirements{kernel: 6<<8 | 1, loadsPrograms: true}
+	pins := requirements{kernel: 6<<8 | 1}
 	with := func(d requirements, change func(*requirements)) requirements { change(&d); return d }
 	inaccessible := with(pins, func(d *requirements) { d.inaccessible = []string{"/sys/fs/bpf/flows"} })
 	for name, test := range map[string]struct {
@@ -36,7 +36,8 @@ func TestKeptCapabilities(t *testing.T) {
 		want string
 	}{
 		"root, pins":            {pins, root, "cap_bpf cap_perfmon"},
-		"root, pins, scan":      {with(pins, func(d *requirements) { d.loadsPrograms = false }), root, "cap_bpf"},
+		"root, lockdown":        {with(pins, func(d *requirements) { d.noKernelReads = true }), root, "cap_bpf cap_perfmon cap_sys_admin"},
+		"root, 5.13":            {requirements{kernel: 5<<8 | 13}, root, "cap_bpf cap_perfmon"},
 		"root, a map by ID":     {with(pins, func(d *requirements) { d.byID = true }), root, "cap_bpf cap_perfmon cap_sys_admin"},
 		"what the unit gives":   {pins, few, "cap_bpf cap_perfmon"},
 		"CAP_BPF alone":         {pins, few[:1], "cap_bpf"},
@@ -45,9 +46,9 @@ func TestKeptCapabilities(t *testing.T) {
 		"root, closed files":    {inaccessible, root, "cap_bpf cap_dac_override cap_perfmon"},
 		"reader, closed files":  {inaccessible, append(slices.Clone(few), cap.DAC_READ_SEARCH), "cap_bpf cap_dac_read_search cap_perfmon"},
 		"root, foreign keyring": {with(pins, func(d *requirements) { d.foreignKeyring = "/etc/keyring" }), root, "cap_bpf cap_chown cap_perfmon"},
-		"root, 5.10":            {with(pins, func(d *requirements) { d.kernel, d.symbols = 5<<8|10, true }), root, "cap_bpf cap_perfmon cap_sys_resource cap_syslog"},
-		"root, 5.10, scan":      {requirements{kernel: 5<<8 | 10}, root, "cap_bpf cap_sys_resource"},
-		"root, 5.11":            {with(pins, func(d *requirements) { d.kernel, d.symbols = 5<<8|11, true }), root, "cap_bpf cap_perfmon cap_syslog"},
+		"root, 5.10":            {with(pins, func(d *requirements) { d.kernel, d.symbols = 5<<8|10, true }), root, "cap_bpf cap_perfmon cap_sys_admin cap_sys_resource cap_syslog"},
+		"root, 5.10, scan":      {requirements{kernel: 5<<8 | 10}, root, "cap_bpf cap_perfmon cap_sys_admin cap_sys_resource"},
+		"root, 5.11":            {with(pins, func(d *requirements) { d.kernel, d.symbols = 5<<8|11, true }), root, "cap_bpf cap_perfmon cap_sys_admin cap_syslog"},
 		"4.18 with backports":   {with(pins, func(d *requirements) { d.kernel = 4<<8 | 18 }), few, "cap_bpf cap_perfmon"},
 		"root, 5.4":             {requirements{kernel: 5<<8 | 4}, before58, "cap_sys_admin cap_sys_resource"},
 	} {

@@ -90,6 +90,9 @@ func (o *Opener) Successor(c option.Parsed, old Map) (Map, error) {
 		return m, gone
 	}
 	found, err := o.Kernel.Reopen(old.Watched()[0])
+	if errors.Is(err, mapwatch.ErrPermission) {
+		return nil, fmt.Errorf("%w; %w", gone, err)
+	}
 	if err != nil {
 		return nil, gone
 	}
