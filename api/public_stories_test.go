@@ -54,7 +54,7 @@ func codesWithoutEntries() []string {
 		strings.Fields("conflict no-exchange path split"),
 		// These are fixed sentences about a map, with its name and at most a count or a duration.
 		strings.Fields("ambiguous-writes attaching capacity-limited elements-held forgotten-deletes late-scans"),
-		strings.Fields("renumbering-failed timer-ignored tombstones-dropped unchecked"),
+		strings.Fields("renumbering-failed timer-ignored tombstones-dropped types-lost unchecked"),
 	)
 }
 

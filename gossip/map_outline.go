@@ -2,8 +2,6 @@ package gossip
 
 import (
 	"hash/fnv"
-	"maps"
-	"slices"
 	"sync"
 
 	"github.com/mapgossip/mapgossip/gossip/wire"
@@ -13,7 +11,8 @@ import (
 // An outline is the field layout of a map's key and value (package outline). Maps of equal type and
 // sizes can still have their fields at different offsets, so reports and batches carry the ID of the
 // sender's outline. Equal IDs mean equal layouts. Different IDs can also result from a renamed field,
-// so a report to a member with another ID includes the outline, and the receiver compares the offsets.
+// so a report to a member with another ID includes the outline, and the receiver compares the offsets
+// and the numbers of enums.
 //
 // Until that comparison, the receiver accepts neither entries nor digests. But it still counts the
 // sender as replicating the map, because a member that stops replicating loses its connections, and
@@ -25,6 +24,9 @@ const (
 	unreportedOutline = 2
 	// maxComparisons limits the cached layout comparisons of one map.
 	maxComparisons = 256
+	// otherLayoutType replaces the type of a map in the reports to a member that cannot see by itself
+	// that the layouts differ. The member then keeps its entries and tombstones as for any other layout.
+	otherLayoutType = "another struct or enum"
 )
 
 // outlineID hashes a field layout to its wire.Map.OutlineID, which is odd, or 0 for an empty layout.
@@ -40,17 +42,15 @@ func outlineID(text string) uint64 {
 // localOutline holds the field layout of a local map, and caches its comparisons with the layouts
 // of other members. Safe for concurrent use.
 type localOutline struct {
-	spec Map // spec includes Outline and OutlineID, and never changes.
+	spec     Map // spec includes Outline and OutlineID, and never changes.
+	hasEnums bool
 
 	mu       sync.Mutex
-	compared map[uint64]outlineChange // compared has the results by the ID of the other layout.
+	compared map[uint64]string // compared has the results of outline.Change by the ID of the other layout.
 }
 
-// outlineChange holds the results of outline.Moved and outline.Renumbered.
-type outlineChange struct{ moved, renumbered string }
-
 func (m *localMap) setOutline(text string) {
-	o := &localOutline{spec: m.Map, compared: make(map[uint64]outlineChange)}
+	o := &localOutline{spec: m.Map, hasEnums: outline.HasEnums(text), compared: make(map[uint64]string)}
 	o.spec.Outline, o.spec.OutlineID = text, outlineID(text)
 	m.outline.Store(o)
 }
@@ -59,20 +59,14 @@ func (m *localMap) setOutline(text string) {
 // change the result.
 func (m *localMap) Spec() *Map { return &m.outline.Load().spec }
 
-// compareOutline compares the field layouts of the local map and theirs. moved describes a field
-// whose offset differs, or is empty. pending means that no member has sent the other layout yet.
-// Maps of different types or sizes are not compared.
-func (m *localMap) compareOutline(theirs Map) (moved string, pending bool) {
-	change, pending := m.outlineChange(theirs)
-	return change.moved, pending
-}
-
-// outlineChange is compareOutline with the whole result.
-func (m *localMap) outlineChange(theirs Map) (change outlineChange, pending bool) {
+// compareOutline compares the field layouts of the local map and theirs. change is the result of
+// outline.Change. pending means that no member has sent the other layout yet. Maps of different types
+// or sizes are not compared.
+func (m *localMap) compareOutline(theirs Map) (change string, pending bool) {
 	o := m.outline.Load()
 	id := theirs.OutlineID
 	if id == 0 || o.spec.OutlineID == 0 || id == o.spec.OutlineID || !m.SameShape(theirs) {
-		return outlineChange{}, false
+		return "", false
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -80,15 +74,12 @@ func (m *localMap) outlineChange(theirs Map) (change outlineChange, pending bool
 		return change, false
 	}
 	if outlineID(theirs.Outline) != id {
-		return outlineChange{}, true
+		return "", true
 	}
 	if len(o.compared) >= maxComparisons {
 		clear(o.compared)
 	}
-	o.compared[id] = outlineChange{
-		moved:      wire.Readable(outline.Moved(o.spec.Outline, theirs.Outline)),
-		renumbered: wire.Readable(outline.Renumbered(o.spec.Outline, theirs.Outline)),
-	}
+	o.compared[id] = wire.Readable(outline.Change(o.spec.Outline, theirs.Outline))
 	return o.compared[id], false
 }
 
@@ -112,30 +103,12 @@ func (c *Cluster) SetOutline(mapName, text string) {
 	}
 }
 
-// Renumbering describes an enum whose names have other numbers on some members than on this one.
-type Renumbering struct {
-	Map     string
-	Change  string   // Change is the result of outline.Renumbered, from this member's outline to theirs.
-	Members []string // Members has the sorted node IDs.
-}
-
-// Renumberings returns the enums that living members number differently although they exchange the
-// map's entries with this member. The result is sorted by the order of the maps, then by Change.
-func (c *Cluster) Renumberings() (all []Renumbering) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for _, ours := range c.maps.all() {
-		nodes := make(map[string][]string)
-		for _, r := range c.members.byName {
-			change, _ := ours.outlineChange(r.report.maps[ours.Name].Map)
-			if r.peer != nil && change.moved == "" && change.renumbered != "" {
-				nodes[change.renumbered] = append(nodes[change.renumbered], r.Node)
-			}
-		}
-		for _, change := range slices.Sorted(maps.Keys(nodes)) {
-			slices.Sort(nodes[change])
-			all = append(all, Renumbering{Map: ours.Name, Change: change, Members: nodes[change]})
-		}
+// mayMisread reports whether a member could accept entries of ours although it numbers an enum
+// differently. Without wire.CapEnumLayouts it compares only the offsets, so this member must decide.
+func (r *member) mayMisread(ours *localMap) bool {
+	if !ours.outline.Load().hasEnums || r.peer.Capabilities().Has(wire.CapEnumLayouts) {
+		return false
 	}
-	return all
+	theirs, has := r.report.maps[ours.Name]
+	return !has || !ours.accepts(theirs.Map)
 }

@@ -8,9 +8,12 @@ import (
 )
 
 const (
-	denyFirst = "value.deny@0 value.port@16"
-	portFirst = "value.port@0 value.deny@16"
-	dropFirst = "value.drop@0 value.port@16"
+	denyFirst  = "value.deny@0 value.port@16"
+	passFirst  = "value.action@0 value.action:PASS=0 value.action:DROP=1"
+	appended   = passFirst + " value.action:LIMIT=2"
+	renumbered = "value.action@0 value.action:PASS=1 value.action:DROP=2"
+	portFirst  = "value.port@0 value.deny@16"
+	dropFirst  = "value.drop@0 value.port@16"
 )
 
 func outlined(text string, seeds ...string) func(*Config) {
@@ -78,4 +81,67 @@ func TestOutlineOfOvertakenReport(t *testing.T) {
 			t.Errorf("layouts: %v", l)
 		}
 	})
+}
+
+func TestEnumsAtFirstContact(t *testing.T) {
+	for name, text := range map[string]string{"appended": appended, "renumbered": renumbered} {
+		t.Run(name, func(t *testing.T) {
+			virtual(t, lan, func(t *testing.T, w *world) {
+				a, b := w.start("a", addrA, outlined(passFirst)), w.start("b", addrB, outlined(text, addrA))
+				a.put("flows", key(1), value(1))
+				b.put("flows", key(2), value(2))
+				<-time.After(time.Minute)
+				entries, layouts := 2, 0
+				if text == renumbered {
+					entries, layouts = 1, 2
+				}
+				for _, m := range w.members {
+					if m.len("flows") != entries || len(m.Layouts("flows")) != layouts {
+						t.Errorf("%s has %d entries, and the layouts %v", m.addr, m.len("flows"), m.Layouts("flows"))
+					}
+				}
+			})
+		})
+	}
+}
+
+// A member of 0.8.0 accepts entries once it has an outline with its own offsets.
+func TestMemberThatIgnoresEnums(t *testing.T) {
+	for _, c := range []struct {
+		name, theirs string
+		arrived      bool
+		wantType     string
+		wantsEntries bool
+	}{
+		{"appended", appended, true, flows.Type, true},
+		{"renumbered", renumbered, true, otherLayoutType, false},
+		{"not compared yet", renumbered, false, flows.Type, false},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			virtual(t, lan, func(t *testing.T, w *world) {
+				a, b := w.start("a", addrA, outlined(passFirst)), w.start("b", addrB, outlined(passFirst, addrA))
+				within(t, 3*time.Second, "filled", filled("flows", a, b))
+				<-time.After(time.Second)
+				const released = wire.AllCapabilities &^ wire.CapEnumLayouts
+				p, theirs := a.latestPeer("b"), flows
+				p.announced.Store(uint64(released))
+				theirs.OutlineID = outlineID(c.theirs)
+				if c.arrived {
+					theirs.Outline = c.theirs
+				}
+				a.reports.receive(p, wire.State{Order: 1000, Capabilities: released, Maps: []wire.MapState{{Map: theirs, Filled: true}}})
+
+				report, _, _ := a.reports.own()
+				a.reports.trimOutlines(p, report.Maps)
+				if m := report.Maps[0]; m.Type != c.wantType || (m.Outline != "") != c.wantsEntries {
+					t.Errorf("the report has %+v", m.Map)
+				}
+				a.put("flows", key(1), value(1))
+				<-time.After(50 * time.Millisecond)
+				if got := b.len("flows") > 0; got != c.wantsEntries {
+					t.Errorf("the member has got the entry: %t", got)
+				}
+			})
+		})
+	}
 }

@@ -9,36 +9,36 @@ import (
 
 // When a program's new release has another layout, hosts get it one after the other. So
 // members may have maps of one name and different shapes. Each shape is a map of its own:
-// members exchange entries, digests and progress only if name and shape are equal, and no struct
-// member has moved (map_outline.go).
+// members exchange entries, digests and progress only if name and shape are equal, no struct
+// member has change, and no enum is renumbered (map_outline.go).
 
 const otherLayoutWarning = "map has another layout on a member: each layout is replicated among the members that have it"
 
 // differs reports whether theirs is known to have another layout.
 func (m *localMap) differs(theirs Map) bool {
-	moved, _ := m.compareOutline(theirs)
-	return moved != "" || !m.SameShape(theirs)
+	change, _ := m.compareOutline(theirs)
+	return change != "" || !m.SameShape(theirs)
 }
 
 // accepts reports whether entries and digests of theirs may be used for this map.
 func (m *localMap) accepts(theirs Map) bool {
-	moved, pending := m.compareOutline(theirs)
-	return moved == "" && !pending && m.SameShape(theirs)
+	change, pending := m.compareOutline(theirs)
+	return change == "" && !pending && m.SameShape(theirs)
 }
 
 // layoutOf returns the layout of theirs as this map sees it, without Since and Members. Outlines that fit this map's
 // outline make one layout.
 func (m *localMap) layoutOf(theirs Map) Layout {
-	moved, _ := m.compareOutline(theirs)
+	change, _ := m.compareOutline(theirs)
 	theirs.Since, theirs.Outline, theirs.OutlineID = 0, "", 0
-	return Layout{Map: theirs, Moved: moved}
+	return Layout{Map: theirs, Moved: change}
 }
 
 // Layout is one shape of a map, and the members that have it.
 type Layout struct {
 	Map
 	Members []string // node IDs, sorted
-	Moved   string   // describes a struct member that has another offset than on this member; may be empty
+	Moved   string   // describes a struct member with another offset than on this member, or a name of an enum with another number; may be empty
 }
 
 // String describes the layout, for people.

@@ -58,8 +58,7 @@ func (sp *stalePins) watchForPrograms(now int64) {
 }
 
 // listFirst lists the programs before the Node answers anything, so that a host whose program has
-// died meanwhile is never fit. Only the first listing needs CAP_PERFMON, which an agent that
-// captures by scan drops after New. The event loop saves the result when it starts.
+// died meanwhile is never fit. The event loop saves the result when it starts.
 func (sp *stalePins) listFirst() {
 	programs, err := sp.kernel.Programs()
 	if err != nil { // The first check logs the error.

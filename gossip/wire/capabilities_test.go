@@ -4,7 +4,7 @@ import "testing"
 
 // The bit values are part of the protocol, and the last release reads all of them.
 func TestCapabilityBits(t *testing.T) {
-	if AllCapabilities != 0b1111_1111 || CapFoldedDigests != 1<<7 {
+	if AllCapabilities != 0b1_1111_1111 || CapFoldedDigests != 1<<7 || CapEnumLayouts != 1<<8 {
 		t.Errorf("all capabilities are now %b, and folded digests %b", AllCapabilities, CapFoldedDigests)
 	}
 }

@@ -2,46 +2,108 @@ package outline
 
 import (
 	"fmt"
+	"hash/fnv"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// maxEnumBytes bounds the words about enums in an outline. It is enough for about a hundred names.
-// Members whose outlines differ send them in each report, and earlier releases list no enums.
-const maxEnumBytes = 4 << 10
+// unlistedPrefix begins the word that has the hash of the unlisted names, in 16 hex digits.
+const (
+	unlistedPrefix = "unlisted#"
+	unlistedBytes  = len(unlistedPrefix) + 16
+)
 
 // sentinel matches the usual names of an enum's last value that only counts the others. Its number
 // changes when a value is appended, but no element holds it.
 var sentinel = regexp.MustCompile(`(?i)(^|_)(max|count|cnt|num|nr|last|end)(_|$)`)
 
-// addEnum adds the names of the type l, if it is an enum.
-func (b *builder) addEnum(path string, l layout.Layout) {
-	for i, n := range l.Names {
-		if i == len(l.Names)-1 && sentinel.MatchString(n.Name) {
-			return
+// Names returns the names of an enum, without a last one that only counts the others.
+func Names(l layout.Layout) []layout.Name {
+	if last := len(l.Names) - 1; last >= 0 && sentinel.MatchString(l.Names[last].Name) {
+		return l.Names[:last]
+	}
+	return l.Names
+}
+
+// maxSteps bounds the types and names that an enumWalk visits. Nested unions can have exponentially
+// many paths.
+const maxSteps = 1 << 17
+
+// enumWalk collects a word for each name of an enum.
+type enumWalk struct {
+	words []string
+	steps int
+}
+
+// visit adds the names of the enums at any depth of the type l.
+func (w *enumWalk) visit(path string, l layout.Layout) {
+	if w.steps > maxSteps {
+		return
+	}
+	w.steps += 1 + len(l.Names)
+	for _, n := range Names(l) {
+		w.words = append(w.words, fmt.Sprintf("%s:%s=%d", path, n.Name, n.Value))
+	}
+	if l.Kind == layout.Array && l.Count > 0 {
+		w.visit(path+"[0]", *l.Element)
+	}
+	for _, f := range l.Fields {
+		switch {
+		case f.Name == "":
+			w.visit(path, f.Layout)
+		case !IsPadding(f.Name):
+			w.visit(path+"."+f.Name, f.Layout)
 		}
-		word := fmt.Sprintf("%s:%s=%d", path, n.Name, n.Value)
-		b.enumBytes += len(word) + 1
-		if b.enumBytes > maxEnumBytes {
-			return
-		}
-		b.enums = append(b.enums, word)
 	}
 }
+
+// addEnums adds the words of an enumWalk after those of the struct members. An outline has the hash long
+// before it is full, so that a version with a few more names has one to compare with.
+func (b *builder) addEnums(words []string) {
+	members := len(b.words)
+	b.words = append(b.words, words...)
+	bytes := len(strings.Join(b.words, " "))
+	if len(words) == 0 || bytes <= MaxBytes/2 {
+		return
+	}
+	listed := len(b.words)
+	for bytes+1+unlistedBytes > MaxBytes && listed > 0 {
+		listed--
+		bytes -= len(b.words[listed]) + 1
+	}
+	sum := fnv.New64a()
+	sum.Write([]byte(strings.Join(b.words[max(listed, members):], " ")))
+	b.words = append(b.words[:listed], fmt.Sprintf("%s%016x", unlistedPrefix, sum.Sum64()))
+}
+
+// HasEnums reports whether an outline lists the name of an enum.
+func HasEnums(outline string) bool { return len(parseEnums(outline).names) > 0 }
 
 // Renumbered compares two outlines and describes a name of an enum whose number has changed, such
 // as "DROP in value.action is 2 instead of 1". It returns "" if all names that both outlines have
 // keep their numbers, whichever way round the arguments are. Renumbered accepts any text.
 func Renumbered(from, to string) string {
-	_, old := parseEnums(from)
-	names, now := parseEnums(to)
-	for _, n := range names {
-		if was, has := old[n]; has && was != now[n] {
-			return fmt.Sprintf("%s in %s is %d instead of %d", n.name, n.path, now[n], was)
+	old, now := parseEnums(from), parseEnums(to)
+	for _, n := range now.names {
+		if was, has := old.numbers[n]; has && was != now.numbers[n] {
+			return n.describe(was, now.numbers[n])
 		}
+	}
+	// A name gets another path when its struct member is renamed.
+	removed, added := old.missingIn(now), now.missingIn(old)
+	for _, n := range now.names {
+		was, is := removed[n.name], added[n.name]
+		keepsNumber := slices.ContainsFunc(is, func(number int64) bool { return slices.Contains(was, number) })
+		if len(was) > 0 && len(is) > 0 && !keepsNumber {
+			return n.describe(was[0], is[0])
+		}
+	}
+	if old.unlisted != "" && now.unlisted != "" && old.unlisted != now.unlisted {
+		return "other names in enums that are too long to compare"
 	}
 	return ""
 }
@@ -49,18 +111,42 @@ func Renumbered(from, to string) string {
 // enumName is one name of the enum at a path.
 type enumName struct{ path, name string }
 
-// parseEnums returns the names of enums in the order of the outline, and their numbers.
-func parseEnums(outline string) (names []enumName, numbers map[enumName]int64) {
-	numbers = make(map[enumName]int64)
+func (n enumName) describe(from, to int64) string {
+	return fmt.Sprintf("%s in %s is %d instead of %d", n.name, n.path, to, from)
+}
+
+// enums is what an outline says about enums.
+type enums struct {
+	names    []enumName // names has the order of the outline.
+	numbers  map[enumName]int64
+	unlisted string // unlisted is the hash of the other names, or "".
+}
+
+func parseEnums(outline string) enums {
+	e := enums{numbers: make(map[enumName]int64)}
 	for word := range strings.FieldsSeq(outline) {
+		if hash, is := strings.CutPrefix(word, unlistedPrefix); is {
+			e.unlisted = hash
+		}
 		path, rest, _ := strings.Cut(word, ":")
 		name, digits, _ := strings.Cut(rest, "=")
 		number, err := strconv.ParseInt(digits, 10, 64)
 		n := enumName{path, name}
-		if _, twice := numbers[n]; err == nil && !twice {
-			names = append(names, n)
-			numbers[n] = number
+		if _, twice := e.numbers[n]; err == nil && !twice {
+			e.names = append(e.names, n)
+			e.numbers[n] = number
 		}
 	}
-	return names, numbers
+	return e
+}
+
+// missingIn returns the numbers of each name at the paths where other does not have that name.
+func (e enums) missingIn(other enums) map[string][]int64 {
+	byName := make(map[string][]int64)
+	for _, n := range e.names {
+		if _, has := other.numbers[n]; !has {
+			byName[n.name] = append(byName[n.name], e.numbers[n])
+		}
+	}
+	return byName
 }

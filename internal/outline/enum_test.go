@@ -36,11 +36,8 @@ func TestRenumbered(t *testing.T) {
 	} {
 		for path, of := range places {
 			from, to := of(enum(test.from)), of(enum(test.to))
-			if got, want := Renumbered(from, to), strings.Replace(test.want, "PATH", path, 1); got != want {
+			if got, want := Change(from, to), strings.Replace(test.want, "PATH", path, 1); got != want {
 				t.Errorf("%s: got %q, want %q", name, got, want)
-			}
-			if moved := Moved(from, to); moved != "" {
-				t.Errorf("%s: an enum makes another layout: %s", name, moved)
 			}
 		}
 	}
@@ -68,8 +65,42 @@ func TestHugeEnumDisplacesNoMember(t *testing.T) {
 			without = append(without, f)
 		}
 		got, members := Of(layout.Layout{}, packed("", with...).Layout), Of(layout.Layout{}, packed("", without...).Layout)
-		if !strings.HasPrefix(got, members) || len(got) > min(MaxBytes, len(members)+maxEnumBytes) {
+		if !strings.HasPrefix(got, members[:min(len(members), MaxBytes-2*unlistedBytes)]) || len(got) > MaxBytes {
 			t.Errorf("%d members: the outline has %d bytes, and %d without the enum", count, len(got), len(members))
+		}
+	}
+}
+
+// The lengths include those at which an outline gets its hash, and at which it is full.
+func TestLongEnums(t *testing.T) {
+	of := func(names string) string { return Of(layout.Layout{}, packed("", enum(names)).Layout) }
+	names := ""
+	for i := range 700 {
+		names += fmt.Sprintf("NAME_%d ", i)
+		old, inserted, appended := of(names+"DROP"), of(names+"LIMIT DROP"), of(names+"DROP LIMIT")
+		if Change(old, inserted) == "" {
+			t.Fatalf("%d names: a renumbering goes unnoticed", i)
+		}
+		if change := Change(old, appended); change != "" && strings.Contains(appended, "LIMIT") {
+			t.Fatalf("%d names: an appended name makes another layout: %s", i, change)
+		}
+		// Release 0.8.0 lists 4 KiB of names, and has no hash.
+		released := old[:max(0, strings.LastIndex(old[:min(len(old), 4<<10)], " "))]
+		if change := Change(released, old); change != "" {
+			t.Fatalf("%d names: the outline of 0.8.0 is another layout: %s", i, change)
+		}
+	}
+}
+
+func TestRenumberedInRenamedMember(t *testing.T) {
+	const old = "value.a@0 value.a:PASS=0 value.a:DROP=1"
+	for now, want := range map[string]string{
+		"value.b@0 value.b:PASS=0 value.b:DROP=1":                          "",
+		"value.b@0 value.b:DROP=0 value.b:PASS=1":                          "DROP in value.b is 0 instead of 1",
+		"value.a@0 value.b@8 value.a:PASS=0 value.a:DROP=1 value.b:DROP=7": "",
+	} {
+		if got := Change(old, now); got != want {
+			t.Errorf("%s: got %q, want %q", now, got, want)
 		}
 	}
 }

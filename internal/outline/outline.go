@@ -2,14 +2,19 @@
 // versions of a map's key and value. It is pure.
 //
 // An outline is a text that lists each member's path and its offset in bits: "value.deny@0
-// value.port@16". The names of enums follow: "value.deny:NO=0 value.deny:YES=1". Hosts exchange and
+// value.port@16". The names of enums follow: "value.deny:NO=0 value.deny:YES=1". A long outline
+// ends with a hash of the names for which it has no space: "unlisted#1f…". Hosts exchange and
 // save outlines, so the format is part of the protocol. Readers skip words of another form. The
 // empty outline stands for unknown types, and conflicts with no other outline.
 //
 // HAZARD: only its name identifies a member. A member that is both renamed and moved is not noticed.
+//
+// HAZARD: a hash cannot tell an appended name from a renumbered one. So each change of the unlisted
+// names makes another layout.
 package outline
 
 import (
+	"cmp"
 	"fmt"
 	"regexp"
 	"slices"
@@ -35,18 +40,16 @@ func Of(key, value layout.Layout) string {
 	var b builder
 	b.addParts("key", key, 0)
 	b.addParts("value", value, 0)
-	for _, word := range b.enums { // Enums come last, because only the offsets decide who exchanges entries.
-		b.addWord(word)
-	}
+	var names enumWalk
+	names.visit("key", key)
+	names.visit("value", value)
+	b.addEnums(names.words)
 	return strings.Join(b.words, " ")
 }
 
 type builder struct {
 	words []string
 	bytes int
-
-	enums     []string
-	enumBytes int
 }
 
 func (b *builder) add(path string, offset int) { b.addWord(path + "@" + strconv.Itoa(offset)) }
@@ -64,7 +67,6 @@ func (b *builder) addParts(path string, l layout.Layout, offset int) {
 	if b.bytes > MaxBytes {
 		return
 	}
-	b.addEnum(path, l)
 	if l.Kind == layout.Array && l.Count > 0 {
 		before := len(b.words)
 		b.addParts(path+"[0]", *l.Element, offset)
@@ -83,6 +85,13 @@ func (b *builder) addParts(path string, l layout.Layout, offset int) {
 			b.addParts(path+"."+f.Name, f.Layout, at)
 		}
 	}
+}
+
+// Change compares two outlines, and describes why they are of two layouts: a struct member has moved,
+// or an enum was renumbered. Otherwise it returns "", whichever way round the arguments are. Change
+// accepts any text.
+func Change(from, to string) string {
+	return cmp.Or(Moved(from, to), Renumbered(from, to))
 }
 
 // Moved compares two outlines and describes a struct member whose offset has changed, such as
