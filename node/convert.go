@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -79,7 +80,7 @@ func (cv *converter) begin(b *binding, f *formerMap, same bool) bool {
 		dst, _ = plan.Value(dst, old) // planFor has tried each value.
 		return dst
 	}
-	b.conversion = &conversion{former: f, transfers: []transfer{{from: f.formerStore, to: b, convert: value}}}
+	b.conversion = &conversion{former: f, transfers: []transfer{{from: cv.entriesFor(b, f), to: b, convert: value}}}
 	if b.counts != nil && f.Counts != nil {
 		b.conversion.transfers = append(b.conversion.transfers, transfer{from: *f.Counts, to: b.counts.store, convert: plan.Share})
 	}
@@ -134,11 +135,12 @@ func (b *binding) unwritten() map[crdt.Slot]reconcile.Standing {
 }
 
 func (b *binding) layout() convert.Layout {
-	return convert.Layout{MapType: b.Shape.Type, Types: b.sides.types, Fields: b.fields, KeyBytes: b.Shape.KeyBytes, ValueBytes: b.Shape.ValueBytes}
+	return convert.Layout{MapType: b.Shape.Type, Types: b.sides.types, Fields: b.fields, Outline: b.outline,
+		KeyBytes: b.Shape.KeyBytes, ValueBytes: b.Shape.ValueBytes, MaxEntries: b.Shape.MaxEntries}
 }
 
 func (f *formerMap) layout() convert.Layout {
-	return convert.Layout{MapType: f.Conversion.MapType, Types: f.Conversion.Types, Fields: f.fields(), KeyBytes: f.KeyBytes, ValueBytes: f.ValueBytes}
+	return convert.Layout{MapType: f.Conversion.MapType, Types: f.Conversion.Types, Fields: f.fields(), Outline: f.Outline, KeyBytes: f.KeyBytes, ValueBytes: f.ValueBytes}
 }
 
 // holdsGlobals reports whether m is a data section. Only that has a type for its value and none for
@@ -159,6 +161,10 @@ func planFor(b *binding, f *formerMap) (*convert.Plan, error) {
 		return nil, errors.New("it holds global variables")
 	}
 	plan, err := convert.Compile(f.layout(), b.layout())
+	if err == nil {
+		entries, _ := f.store.Len()
+		err = plan.CheckCount(entries)
+	}
 	if err != nil || !plan.MayFail() {
 		return plan, err
 	}
@@ -168,6 +174,7 @@ func planFor(b *binding, f *formerMap) (*convert.Plan, error) {
 			continue
 		}
 		value, err = plan.Value(value[:0], e.Value)
+		err = cmp.Or(plan.CheckKey(e.Key), err)
 		if err != nil {
 			whole := fmt.Errorf("at key %s, %w", inspect.KeyText(b.Kernel, b.DeclaredKey(), e.Key), err)
 			return nil, private.Hide(whole, "at a key that the agent's log names, "+err.Error())
@@ -184,7 +191,7 @@ func (cv *converter) step(b *binding) (done bool) {
 	firstNew := state.Store.Slots() // Nothing else fills the store, so each new key gets the next slot.
 	for end := min(t.next+convertSlots, t.from.store.Slots()); t.next < end; t.next++ {
 		e, known := t.from.store.At(t.next)
-		if !known {
+		if !known || !t.to.takes(e) {
 			continue
 		}
 		if !e.Deleted {
@@ -230,7 +237,9 @@ func (cv *converter) endTransfer(b *binding, t *transfer) {
 	}
 	was := b.conversion.former.Conversion
 	state.FirstRead.Resume(was.Unstamped)
-	state.LRU.Cache.ResumeHorizon(was.Horizon)
+	if b.Shape.Evicts() {
+		state.LRU.Cache.ResumeHorizon(was.Horizon)
+	}
 	entries, tombstones := state.Store.Len()
 	cv.log.Info("map converted", "map", b.Name, "entries", entries, "tombstones", tombstones)
 }

@@ -53,7 +53,7 @@ func (cv *converter) carryTombstones(b *binding, f *formerMap) {
 	}
 	now := cv.clock.now()
 	for e := range f.store.All() {
-		if e.Deleted && e.Version.Time.Wall > f.Progress.Floor {
+		if e.Deleted && b.takes(e) && e.Version.Time.Wall > f.Progress.Floor {
 			_, _, _ = b.State.Receive(e, cv.self, false, now) // An empty store takes each key of its size.
 		}
 	}

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+
+	"github.com/mapgossip/mapgossip/internal/schema"
 )
 
 // Layout describes one layout of a map.
@@ -11,8 +13,10 @@ type Layout struct {
 	MapType    string // such as hash
 	Types      string // Types is the result of the function Types.
 	Fields     string // Fields describes the declared fields, as hostmap.Translated.String does.
+	Outline    string // Outline is the result of outline.Of.
 	KeyBytes   int    // KeyBytes and ValueBytes are the sizes of the shared form.
 	ValueBytes int
+	MaxEntries int // MaxEntries matters only in the new layout.
 }
 
 // Plan converts values and counts from one layout to another. It is immutable.
@@ -24,6 +28,7 @@ type Plan struct {
 	cut        []cut
 	added      []byte
 	columns    []int // columns has the old index of each number in a share, or -1.
+	capacity   capacity
 }
 
 // run is one copy.
@@ -32,6 +37,12 @@ type run struct{ from, to, length int }
 // Compile returns the Plan between two layouts. It accepts any input. The error is a clause that says
 // why no entry can be converted.
 func Compile(from, to Layout) (*Plan, error) {
+	if err := checkMapTypes(from, to); err != nil {
+		return nil, err
+	}
+	if changesOnlyMapType(from, to) {
+		return copyPlan(from, to), nil
+	}
 	was, err := parseTypes(from.Types)
 	if err != nil {
 		return nil, err
@@ -39,9 +50,6 @@ func Compile(from, to Layout) (*Plan, error) {
 	is, err := parseTypes(to.Types)
 	if err != nil {
 		return nil, err
-	}
-	if from.MapType != to.MapType {
-		return nil, fmt.Errorf("the map was of type %s, and is of type %s now", from.MapType, to.MapType)
 	}
 	// Other keys could collide, and the prefixes of a trie would shift.
 	if !SameKey(from, to) {
@@ -60,12 +68,24 @@ func Compile(from, to Layout) (*Plan, error) {
 	if appended.length < 0 || appended.length != to.ValueBytes-is.Value.Bytes {
 		return nil, errors.New("the types (BTF) do not describe the whole value")
 	}
-	p := &Plan{valueBytes: to.ValueBytes, numbers: value.numbers, cut: value.cut, columns: columns}
+	p := &Plan{valueBytes: to.ValueBytes, numbers: value.numbers, cut: value.cut, columns: columns, capacity: capacityOf(from, to)}
 	for at := range is.Value.Bytes {
 		p.compileByte(at, value.source[8*at:][:8])
 	}
 	p.addRun(appended)
 	return p, nil
+}
+
+// copyPlan returns the Plan that keeps each byte of the values and the shares.
+func copyPlan(from, to Layout) *Plan {
+	p := &Plan{valueBytes: to.ValueBytes, runs: []run{{length: to.ValueBytes}}, capacity: capacityOf(from, to)}
+	for _, c := range schema.Describe(to.Fields).Counters {
+		p.columns = append(p.columns, len(p.columns))
+		if c.Since { // Such a counter has two numbers in a share.
+			p.columns = append(p.columns, len(p.columns))
+		}
+	}
+	return p
 }
 
 // compileByte adds the copies for one byte of the new value, whose bits have the given sources.
@@ -130,8 +150,8 @@ func (p *Plan) Value(dst, old []byte) ([]byte, error) {
 	return dst, nil
 }
 
-// MayFail reports whether Value can return an error.
-func (p *Plan) MayFail() bool { return len(p.numbers)+len(p.cut) > 0 }
+// MayFail reports whether Value or CheckKey can return an error.
+func (p *Plan) MayFail() bool { return len(p.numbers)+len(p.cut) > 0 || p.capacity.indexes > 0 }
 
 // Added marks the bits of a converted value that belong to new members. It is nil if there are none.
 // The caller must not change the result.

@@ -158,15 +158,15 @@ func TestRefusedLayouts(t *testing.T) {
 		return Layout{Types: Types(key, wide("a")), KeyBytes: key.Bytes, ValueBytes: 8}
 	}
 	of := func(names string, fields ...string) Layout { return layoutOf(t, wide(names), fields...) }
-	lru := of("a b")
-	lru.MapType = "lru_hash"
+	trie := of("a b")
+	trie.MapType = "lpm_trie"
 	short := record(field("a", unsigned(4)))
 	nested := record(field("a", unsigned(8)), field("legs", array(wide("m n"), 2)))
 	for _, c := range []struct {
 		from, to Layout
 		want     string
 	}{
-		{of("a"), lru, "is of type lru_hash now"},
+		{of("a"), trie, "is of type lpm_trie now"},
 		{Layout{MapType: "hash"}, of("a"), "are unknown"},
 		{withKey(wide("x")), withKey(wide("x y")), "the key has changed"},
 		{withKey(wide("x y")), withKey(wide("y x")), "the key has changed"},
@@ -188,6 +188,15 @@ func TestRefusedLayouts(t *testing.T) {
 		if _, err := Compile(c.from, c.to); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("from %q to %q: got %v, want a refusal with %q", c.from.Fields, c.to.Fields, err, c.want)
 		}
+	}
+}
+
+func TestNameAppendedInKey(t *testing.T) {
+	withKey := func(names ...string) Layout {
+		return Layout{Types: Types(record(field("kind", enum(names...))), wide("a")), KeyBytes: 4, ValueBytes: 8}
+	}
+	if _, err := Compile(withKey("A", "KIND_MAX"), withKey("A", "B", "KIND_MAX")); err != nil {
+		t.Error(err)
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 
+	"github.com/mapgossip/mapgossip/internal/outline"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
@@ -38,8 +39,21 @@ func SameKey(from, to Layout) bool {
 	if !was.Known() || !is.Known() || from.KeyBytes != to.KeyBytes {
 		return false
 	}
+	removeSentinels(&was)
 	key, err := pairTypes("key", &was, &is)
 	return err == nil && key.isIdentity()
+}
+
+// removeSentinels removes the last names that only count the others from the enums in l. Such a name
+// moves when another one is appended.
+func removeSentinels(l *layout.Layout) {
+	l.Names = outline.Names(*l)
+	if l.Element != nil {
+		removeSentinels(l.Element)
+	}
+	for i := range l.Fields {
+		removeSentinels(&l.Fields[i].Layout)
+	}
 }
 
 // parseTypes is the reverse of Types. Each part of the result lies within the type around it.
