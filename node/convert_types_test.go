@@ -309,3 +309,21 @@ func TestEntriesDoNotFitOtherMapType(t *testing.T) {
 		})
 	}
 }
+
+// The hex of a saved dump has the old numbers, although its sizes and members fit the new map.
+func TestSavedDumpOfRenumberedEnum(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, _ := startPair(t, func(h *convertingHost) { h.pinEnum("PASS", "LOG", "DROP") })
+		a.setTenant(1, 1)
+		a.setTenant(2, 2)
+		nodetest.Pass(noticed)
+		a.pinEnum("UNSET", "DROP", "PASS")
+		nodetest.Pass(15 * time.Second)
+		dump := string(a.Disk.Files()[dumpFile])
+		wrote(t, "correct value_text")(a.Load(t.Context(), "flows", strings.NewReader(dump), node.LoadOptions{}))
+		corrected := strings.ReplaceAll(dump, "LOG", "PASS")
+		wrote(t, "added=2")(a.Load(t.Context(), "flows", strings.NewReader(corrected), node.LoadOptions{Strict: true}))
+		nodetest.Pass(noticed)
+		wantColumn(t, "tenant", map[int]uint64{1: 2, 2: 1}, a)
+	})
+}

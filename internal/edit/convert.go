@@ -34,8 +34,9 @@ type dumpedPart struct {
 
 func (p *dumpedPart) moved() bool { return p.byName && !bytes.Equal(p.Now, p.Host) }
 
-// readPart reads a key or a value for the map's layout. what is one of these two words.
-func (l *list) readPart(what, digits, text string, size int, by *layout.Layout, line int) (p dumpedPart, err error) {
+// readPart reads a key or a value for the map's layout. what is one of these two words. saved
+// means that the agent has saved the entry, whose hex then is of a former layout.
+func (l *list) readPart(what, digits, text string, size int, by *layout.Layout, saved bool, line int) (p dumpedPart, err error) {
 	p.Host, err = hex.DecodeString(digits)
 	if err != nil || digits == "" {
 		return dumpedPart{}, nil // decode reports that, if the load needs these bytes.
@@ -71,7 +72,7 @@ func (l *list) readPart(what, digits, text string, size int, by *layout.Layout, 
 			l.warnOfMember(d, what+"."+name, line)
 		}
 	}
-	reshaped := !fits || !layout.SameMembers(text, printed)
+	reshaped := saved || !fits || !layout.SameMembers(text, printed)
 	switch {
 	case fits && err == nil && bytes.Equal(c.Bytes, p.Host):
 		p.Places = c.Places
@@ -80,7 +81,7 @@ func (l *list) readPart(what, digits, text string, size int, by *layout.Layout, 
 	case fits && agrees(&c, p.Host) && err == nil && len(c.Gone) > 0:
 		warnGone(doubtRenamed)
 		return p, nil
-	case fits && agrees(&c, p.Host), !reshaped && (err != nil || len(c.Places) < 2 || !isRearranged(c.Bytes, p.Host)):
+	case fits && agrees(&c, p.Host) && !saved, !reshaped && (err != nil || len(c.Places) < 2 || !isRearranged(c.Bytes, p.Host)):
 		warn(doubtHexWins)
 		return p, nil
 	case err != nil:
@@ -154,14 +155,14 @@ func isRearranged(a, b []byte) bool {
 func (l *list) readKey(e *dumpedEntry, line int) (dumpedPart, error) {
 	f := l.format
 	if e.KeyAs == "" {
-		return l.readPart("key", e.Key, e.KeyText, f.Shape.KeyBytes, &f.DumpKey, line)
+		return l.readPart("key", e.Key, e.KeyText, f.Shape.KeyBytes, &f.DumpKey, e.KeepsVersion, line)
 	}
 	text := e.KeyText
 	declared := e.KeyAs
 	if text == declared || !f.Key.Known() && f.Declared.Kind != "" && !f.Declared.Implied {
 		text, declared = "", text
 	}
-	p, err := l.readPart("key", e.Key, text, f.Shape.KeyBytes, &f.DumpKey, line)
+	p, err := l.readPart("key", e.Key, text, f.Shape.KeyBytes, &f.DumpKey, e.KeepsVersion, line)
 	switch {
 	case err != nil || p.Host == nil || p.byName || f.Declared.Kind == "" || declared == "":
 	case p.Now == nil:

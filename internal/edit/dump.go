@@ -80,7 +80,7 @@ func (l *list) addDumped(e *dumpedEntry, fingerprint string, line int) error {
 	if err != nil {
 		return err
 	}
-	valuePart, err := l.readPart("value", e.Value, e.ValueText, host.ValueBytes, &l.format.DumpValue, line)
+	valuePart, err := l.readPart("value", e.Value, e.ValueText, host.ValueBytes, &l.format.DumpValue, e.KeepsVersion, line)
 	if err != nil {
 		return err
 	}
