@@ -79,7 +79,7 @@ var bans = []struct {
 	{"internal/metrics", module, []string{module + "/node/status", module + "/node/reconcile"}, "metrics renders one observation, and queries nothing else"},
 	{"internal/advisor/rehearsal", module + "/node", []string{module + "/node/status"}, "a rehearsal sees the replicator only through its View"},
 	{"internal/advisor/audit", module + "/gossip", nil, "an audit is about one host, and knows no members"},
-	{"internal/convert", module, []string{module + "/mapwatch/layout", module + "/internal/outline", module + "/internal/private", module + "/internal/schema"}, "convert rewrites bytes by their types and fields, and knows neither entries nor members"},
+	{"internal/convert", module, []string{module + "/mapwatch/bpfmap", module + "/mapwatch/layout", module + "/internal/outline", module + "/internal/private", module + "/internal/schema"}, "convert rewrites bytes by their types and fields, and knows neither entries nor members"},
 	{"internal/outline", module, []string{module + "/mapwatch/layout"}, "outline compares types, and knows neither maps nor members"},
 	{"internal/private", module, nil, "private knows only the texts of errors"},
 	{"internal/finding", module + "/internal/private", nil, "findings are public"},
