@@ -2,6 +2,7 @@ package node_test
 
 import (
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -9,8 +10,10 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/node/status"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
@@ -18,10 +21,52 @@ import (
 type rollout struct {
 	t      *testing.T
 	random *rand.Rand
+	rig    *nodetest.Rig
+	mode   mapwatch.Mode
 	hosts  []*convertingHost
+	added  int           // added counts the hosts so far, including those that are gone.
+	expire time.Duration // expire is the map's option.
 
-	tenants, hits map[int]uint64 // The last write of a key wins, and the counts add up.
-	written       uint64
+	sides   map[string]*side                   // sides has the model of each struct.
+	sent    map[*convertingHost]map[int]uint64 // sent has the tenants in the map of a host that only sends.
+	written uint64                             // written numbers the writes and the counts.
+}
+
+// side is what the hosts of one struct have. The last write of a key wins, and the counts add up.
+type side struct {
+	writes map[int]keyWrite
+	counts map[uint64]keyCount // by their number
+}
+
+type keyWrite struct {
+	number, tenant uint64
+	deleted        bool
+	used           time.Time
+}
+
+type keyCount struct {
+	key  int
+	hits uint64
+}
+
+// takeWrites merges the writes of another side for which carried is true.
+func (s *side) takeWrites(from *side, carried func(keyWrite) bool) {
+	for key, w := range from.writes {
+		if carried(w) && w.number > s.writes[key].number {
+			s.writes[key] = w
+		}
+	}
+}
+
+// convert is what a host brings along that converts its entries.
+func (s *side) convert(from *side) {
+	s.takeWrites(from, func(keyWrite) bool { return true })
+	maps.Copy(s.counts, from.counts)
+}
+
+// refuse is what a host brings along that cannot convert its entries.
+func (s *side) refuse(from *side) {
+	s.takeWrites(from, func(w keyWrite) bool { return w.deleted })
 }
 
 const (
@@ -35,56 +80,211 @@ const (
 // noticed is the time after which each agent has seen a change of its map, also by scan.
 const noticed = 7 * time.Second
 
+// renamedStruct lacks a member of grownStruct and has a new one, so neither converts to the other.
+const renamedStruct = "hits tenant rate"
+
+const rolloutTombstoneAge = 40 * time.Second
+
+// start runs a host for each direction, and fills the map.
+func (r *rollout) start(members string, directions ...node.Direction) {
+	for _, direction := range directions {
+		r.join(members, direction)
+	}
+	awaitGreen(r.t, r.hosts)
+	for key := range firstQuietKey + 2*quietKeys {
+		if h := r.hosts[key%len(r.hosts)]; h.direction() == node.DirectionBoth {
+			r.write(h, key)
+		} else {
+			r.write(r.hosts[0], key)
+		}
+	}
+	nodetest.Pass(3 * noticed)
+}
+
+// join starts a new host. Its seeds are the two oldest hosts.
+func (r *rollout) join(members string, direction node.Direction) *convertingHost {
+	h := prepareConverting(r.rig, r.added, members, countsHits, func(c *node.Config) {
+		c.Capture, c.ScanInterval = r.mode, 2*time.Second
+		c.TombstoneMinAge, c.ForgetAfter = rolloutTombstoneAge, time.Hour
+		c.Maps[0].Direction = direction
+		c.Maps[0].Expire, c.Maps[0].Refresh = r.expire, r.expire/10
+	})
+	r.added++
+	r.hosts = append(r.hosts, h)
+	for _, each := range r.hosts {
+		each.Config.Join = nil
+		for _, seed := range r.hosts[:min(2, len(r.hosts))] {
+			each.Config.Join = append(each.Config.Join, seed.Config.Bind.String())
+		}
+	}
+	r.sent[h] = make(map[int]uint64)
+	h.Up()
+	return h
+}
+
+func (h *convertingHost) direction() node.Direction { return h.Config.Maps[0].Direction }
+
+func (h *convertingHost) structText() string { return strings.Join(h.members, " ") }
+
+func (h *convertingHost) has(key int) bool {
+	_, has := h.Map.Get(countedKey(key))
+	return has
+}
+
+func (r *rollout) side(members string) *side {
+	if r.sides[members] == nil {
+		r.sides[members] = &side{writes: make(map[int]keyWrite), counts: make(map[uint64]keyCount)}
+	}
+	return r.sides[members]
+}
+
+// note enters a program's write into the model. The agent of a host that only receives undoes it.
+func (r *rollout) note(h *convertingHost, key int, w keyWrite) {
+	r.written++
+	w.number = r.written
+	w.used = time.Now()
+	if h.direction() != node.DirectionReceive {
+		r.side(h.structText()).writes[key] = w
+	}
+	r.sent[h][key] = w.tenant
+}
+
+func (r *rollout) write(h *convertingHost, key int) {
+	tenant := r.written + 1
+	h.setTenant(key, tenant)
+	r.note(h, key, keyWrite{tenant: tenant})
+}
+
+func (r *rollout) remove(h *convertingHost, key int) {
+	h.remove(key)
+	r.note(h, key, keyWrite{deleted: true})
+}
+
+// count adds to a key's counter. Like a program, it inserts an element that it does not find.
+func (r *rollout) count(h *convertingHost, key int) {
+	s := r.side(h.structText())
+	w := s.writes[key]
+	if !h.has(key) {
+		w = keyWrite{}
+		h.setTenant(key, 0)
+	}
+	if w.number == 0 || r.expire > 0 { // With refresh, a use is a write.
+		r.note(h, key, w)
+	}
+	hits := 1 + r.random.Uint64N(100)
+	h.add(key, "hits", hits)
+	r.written++
+	s.counts[r.written] = keyCount{key, hits}
+}
+
 // traffic lets each of the hosts write, delete and count. No key changes twice within one scan, because
 // a scan cannot tell the order.
-func (r *rollout) traffic(hosts []*convertingHost) {
+func (r *rollout) traffic(hosts ...*convertingHost) {
 	keys := r.random.Perm(rolloutKeys)
 	for i, h := range hosts {
+		receives := h.direction() == node.DirectionReceive
 		for _, key := range keys[2*i:][:2] {
-			if _, has := h.Map.Get(countedKey(key)); has && r.random.IntN(2) == 0 {
-				h.remove(key)
-				delete(r.tenants, key)
-				continue
+			switch has := h.has(key); {
+			case has && r.random.IntN(2) == 0:
+				r.remove(h, key)
+			case has || !receives: // A key that only a receiver has would stay there.
+				r.write(h, key)
 			}
-			r.written++
-			r.tenants[key] = r.written
-			h.setTenant(key, r.written)
 		}
-		key, n := rolloutKeys+r.random.IntN(rolloutCounted), 1+r.random.Uint64N(100)
-		r.hits[key] += n
-		h.add(key, "hits", n)
+		if !receives {
+			r.count(h, rolloutKeys+r.random.IntN(rolloutCounted))
+		}
 	}
 	nodetest.Pass(noticed)
 }
 
-// change gives a host another struct, in one of the ways in which that happens.
-func (r *rollout) change(h *convertingHost, members string) {
-	before := strings.Join(h.members, " ")
-	switch way := r.random.IntN(7); way {
-	case 0:
+// judge compares the kernel maps of some hosts with the model.
+func (r *rollout) judge(hosts ...*convertingHost) {
+	r.t.Helper()
+	for _, h := range hosts {
+		s := r.side(h.structText())
+		tenants, hits := make(map[int]uint64), make(map[int]uint64)
+		for _, c := range s.counts {
+			hits[c.key] += c.hits
+		}
+		for key, w := range s.writes {
+			tenants[key] = w.tenant
+			if r.hasExpired(h, key, w) {
+				delete(tenants, key)
+				delete(hits, key)
+			}
+		}
+		if h.direction() == node.DirectionSend {
+			tenants = maps.Clone(r.sent[h])
+		} else {
+			wantColumn(r.t, "hits", hits, h)
+		}
+		maps.DeleteFunc(tenants, func(_ int, tenant uint64) bool { return tenant == 0 })
+		wantColumn(r.t, "tenant", tenants, h)
+	}
+}
+
+// hasExpired reports whether a key's last write must have expired. Just after its time, a host may
+// have the element or not.
+func (r *rollout) hasExpired(h *convertingHost, key int, w keyWrite) bool {
+	overdue := time.Since(w.used) - r.expire
+	if r.expire == 0 || overdue < -r.expire/10 {
+		return false
+	}
+	return overdue > 2*noticed || !h.has(key)
+}
+
+// These are the ways in which a host gets another struct.
+const (
+	underRunningAgent = iota
+	programFirst
+	agentFirst
+	byReboot
+	agentDies
+	agentDiesAndReboots
+	agentDiesAndLoaderRetries
+	changeWays
+)
+
+// change gives a host another struct, which converts.
+func (r *rollout) change(h *convertingHost, members string, way int) {
+	r.t.Helper()
+	r.side(members).convert(r.side(h.structText()))
+	r.install(h, members, way, "map converted", "map converted")
+	r.judge(h)
+}
+
+// install gives a host an empty map of another struct. An agent dies at a message that each change
+// logs, or at one of moments.
+func (r *rollout) install(h *convertingHost, members string, way int, moments ...string) {
+	r.t.Logf("%s gets %q in way %d", h.Config.Node, members, way)
+	before := h.structText()
+	clear(r.sent[h])
+	switch way {
+	case underRunningAgent:
 		h.pin(members)
-	case 1: // The program comes first.
+	case programFirst:
 		h.Down(r.random.IntN(2) == 0)
 		h.pin(members)
 		h.Up()
-	case 2: // The agent comes first.
+	case agentFirst:
 		h.Down(false)
 		h.reboot(members)
 		h.Kernel.Unpin(nodetest.Pin)
 		h.Up()
 		nodetest.Pass(3 * time.Second)
 		h.pin(members)
-	case 3:
+	case byReboot:
 		h.Down(true)
 		h.reboot(members)
 		h.Up()
 	default:
-		moments := []string{"map is no longer replicated here", "map converted", "map converted", "map was reopened", "map bound"}
+		moments = append(moments, "map is no longer replicated here", "map was reopened", "map bound")
 		h.killAt(moments[r.random.IntN(len(moments))], func() { h.pin(members) })
-		if way == 5 {
+		if way == agentDiesAndReboots {
 			h.reboot(members)
 		}
-		if way == 6 { // The loader rolls back, and tries again.
+		if way == agentDiesAndLoaderRetries {
 			h.pin(before)
 			h.Up()
 			nodetest.Pass(noticed)
@@ -96,51 +296,70 @@ func (r *rollout) change(h *convertingHost, members string) {
 	nodetest.Pass(15 * time.Second)
 }
 
+func (r *rollout) anyWay() int { return r.random.IntN(changeWays) }
+
+func (r *rollout) shuffled(hosts []*convertingHost) []*convertingHost {
+	order := slices.Clone(hosts)
+	r.random.Shuffle(len(order), func(i, j int) { order[i], order[j] = order[j], order[i] })
+	return order
+}
+
+// end demands that all hosts are in sync, and have what the model has.
+func (r *rollout) end() {
+	r.t.Helper()
+	awaitGreen(r.t, r.hosts)
+	nodetest.Pass(noticed)
+	r.judge(r.hosts...)
+}
+
+// upgrade rolls a struct forward and back.
+func (r *rollout) upgrade() {
+	r.start(oldStruct, slices.Repeat([]node.Direction{node.DirectionBoth}, 4)...)
+	r.roll(grownStruct, firstQuietKey)
+	r.roll(oldStruct, firstQuietKey+quietKeys)
+}
+
 // roll gives all hosts another struct. One host is off for so long that the others collect the
 // tombstone of a key that it still has.
 func (r *rollout) roll(members string, quietKey int) {
-	order := slices.Clone(r.hosts)
-	r.random.Shuffle(len(order)-1, func(i, j int) { order[i], order[j] = order[j], order[i] })
-	running, off := order[:len(order)-1], order[len(order)-1]
+	last := len(r.hosts) - 1
+	running, off := r.shuffled(r.hosts[:last]), r.hosts[last]
 	off.Down(false)
-	running[0].remove(quietKey)
-	delete(r.tenants, quietKey)
+	r.remove(running[0], quietKey)
 	for i, h := range running {
-		r.traffic(running)
-		r.change(h, members)
+		r.traffic(running...)
+		r.change(h, members, r.anyWay())
 		for range 1 + r.random.IntN(2) {
-			r.traffic(running)
+			r.traffic(running...)
 		}
 		if i == 0 { // The roll-out outlasts the tombstones' age.
 			r.contest(quietKey+1, h, running[1])
 			r.contest(quietKey+2, running[1], h)
-			nodetest.Pass(3 * h.Config.TombstoneMinAge)
+			nodetest.Pass(3 * rolloutTombstoneAge)
 			r.wantNoAlert(running)
 		}
 	}
-	for began := time.Now(); slices.ContainsFunc(running, r.hasTombstones); nodetest.Pass(time.Second) {
-		if time.Since(began) > 10*off.Config.TombstoneMinAge {
-			r.t.Fatal("the tombstones stay after the roll-out")
-		}
-	}
+	r.awaitNoTombstones(running)
 	off.reboot(members)
 	off.Up()
-	awaitGreen(r.t, r.hosts)
-	nodetest.Pass(noticed)
-	wantColumn(r.t, "tenant", r.tenants, r.hosts...)
-	wantColumn(r.t, "hits", r.hits, r.hosts...)
+	r.end()
 }
 
 // contest lets one side write a key, which the other side deletes afterwards.
 func (r *rollout) contest(key int, writer, deleter *convertingHost) {
-	r.written++
-	writer.setTenant(key, r.written)
+	r.write(writer, key)
 	nodetest.Pass(noticed)
-	deleter.remove(key)
-	delete(r.tenants, key)
+	r.remove(deleter, key)
 }
 
-func (r *rollout) hasTombstones(h *convertingHost) bool { return h.MapStatus(r.t).Tombstones > 0 }
+func (r *rollout) awaitNoTombstones(hosts []*convertingHost) {
+	hasTombstones := func(h *convertingHost) bool { return h.MapStatus(r.t).Tombstones > 0 }
+	for began := time.Now(); slices.ContainsFunc(hosts, hasTombstones); nodetest.Pass(time.Second) {
+		if time.Since(began) > 10*rolloutTombstoneAge {
+			r.t.Fatal("the tombstones stay after the roll-out")
+		}
+	}
+}
 
 func (r *rollout) wantNoAlert(hosts []*convertingHost) {
 	for _, h := range hosts {
@@ -150,27 +369,235 @@ func (r *rollout) wantNoAlert(hosts []*convertingHost) {
 	}
 }
 
-// TestConvertRollout rolls a struct forward and back while all hosts write, delete and count.
+// directions rolls a struct forward and back, while one host only sends and another only receives.
+// The new map of the sender stays empty, which must not look like deletes.
+func (r *rollout) directions() {
+	r.start(oldStruct, node.DirectionBoth, node.DirectionSend, node.DirectionReceive)
+	for _, h := range r.shuffled(r.hosts) {
+		r.traffic(r.hosts...)
+		r.change(h, grownStruct, underRunningAgent)
+	}
+	for _, h := range r.shuffled(r.hosts) {
+		r.traffic(r.hosts...)
+		r.change(h, oldStruct, r.anyWay())
+	}
+	r.traffic(r.hosts...)
+	r.end()
+}
+
+// outlastExpire lets the clients move away from the first host for longer than expire. They expire on
+// its side, and must keep their sums. A client that has expired on both sides begins again at zero.
+func (r *rollout) outlastExpire() {
+	const idleKey = firstQuietKey
+	r.expire = time.Minute
+	r.start(oldStruct, node.DirectionBoth, node.DirectionBoth)
+	order := r.shuffled(r.hosts)
+	first, last := order[0], order[1]
+	busy := func(h *convertingHost) {
+		for key := range rolloutCounted {
+			r.count(h, rolloutKeys+key)
+		}
+		r.traffic(h)
+	}
+	r.count(first, idleKey)
+	busy(first)
+	r.change(first, grownStruct, r.anyWay())
+	for began := time.Now(); time.Since(began) < r.expire+noticed; {
+		busy(last)
+	}
+	r.judge(first)
+	if r.random.IntN(2) == 0 { // A client returns early.
+		r.traffic(first)
+	}
+	r.change(last, grownStruct, r.anyWay())
+	for began := time.Now(); time.Since(began) < rolloutTombstoneAge+noticed; {
+		busy(first)
+	}
+	maps.DeleteFunc(r.side(grownStruct).counts, func(_ uint64, c keyCount) bool { return c.key == idleKey })
+	r.count(last, idleKey)
+	r.end()
+}
+
+// refuse gives a host another struct, which does not convert. The loader does not retry, because
+// the model cannot tell whether the agent had refused by then.
+func (r *rollout) refuse(h *convertingHost, members string) {
+	r.t.Helper()
+	r.side(members).refuse(r.side(h.structText()))
+	r.install(h, members, r.random.IntN(agentDiesAndLoaderRetries))
+	r.judge(h)
+}
+
+// wantServing demands that a host takes traffic, and that a roll-out may go on or not.
+func (r *rollout) wantServing(h *convertingHost, mayGoOn bool) {
+	r.t.Helper()
+	s, err := h.Status(r.t.Context())
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	fit, _ := finding.DemandFor([]string{"flows"}).MetBy(s)
+	goesOn, _ := h.ReadyForRollout(r.t.Context())
+	if !s.Healthy || !s.Ready || !fit || goesOn != mayGoOn {
+		r.t.Fatalf("%s: healthy %t, ready %t, fit %t; the roll-out may go on: %t, want %t: %q", h.Config.Node, s.Healthy, s.Ready, fit, goesOn, mayGoOn, s.Findings.Lines())
+	}
+}
+
+// savedDump returns the file that the finding of a refusal names.
+func (r *rollout) savedDump(h *convertingHost) string {
+	r.t.Helper()
+	s, err := h.Status(r.t.Context())
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	for _, f := range s.Findings {
+		for name, content := range h.Disk.Files() {
+			if f.Code == status.Code("unconverted") && strings.Contains(f.String(), name+" ") {
+				return string(content)
+			}
+		}
+	}
+	r.t.Fatalf("no finding of %s names a saved dump: %q", h.Config.Node, s.Findings.Lines())
+	return ""
+}
+
+// load loads a dump with its sums. from is the model of the dump.
+func (r *rollout) load(h *convertingHost, dump string, from *side) {
+	r.t.Helper()
+	if _, err := h.Load(r.t.Context(), "flows", strings.NewReader(dump), node.LoadOptions{Counters: true}); err != nil {
+		r.t.Fatal(err)
+	}
+	for key, w := range from.writes {
+		if !w.deleted {
+			r.note(h, key, w)
+		}
+	}
+	r.side(h.structText()).counts = maps.Clone(from.counts)
+	nodetest.Pass(noticed)
+	r.judge(h)
+	r.wantServing(h, true)
+}
+
+func (s *side) clone() *side { return &side{maps.Clone(s.writes), maps.Clone(s.counts)} }
+
+// refusedRollback takes one host to a struct that does not convert, and back. The keys that it has
+// deleted meanwhile stay deleted, and the other hosts lose nothing else.
+func (r *rollout) refusedRollback() {
+	r.start(grownStruct, node.DirectionBoth, node.DirectionBoth)
+	r.traffic(r.hosts...)
+	canary := r.shuffled(r.hosts)[0]
+	r.refuse(canary, renamedStruct)
+	r.wantServing(canary, false)
+	r.write(canary, firstQuietKey)
+	r.write(canary, firstQuietKey+1)
+	r.traffic(r.hosts...)
+	r.remove(canary, firstQuietKey)
+	r.traffic(r.hosts...)
+	nodetest.Pass(rolloutTombstoneAge + noticed)
+	r.refuse(canary, grownStruct)
+	r.traffic(r.hosts...)
+	r.end()
+}
+
+// refusedLoad goes on after a refusal, with the dump that the first host has saved. The keys that
+// either side deletes meanwhile stay deleted.
+func (r *rollout) refusedLoad() {
+	r.start(grownStruct, node.DirectionBoth, node.DirectionBoth)
+	r.traffic(r.hosts...)
+	order := r.shuffled(r.hosts)
+	first, last := order[0], order[1]
+	saved := r.side(grownStruct).clone()
+	r.refuse(first, renamedStruct)
+	r.wantServing(first, false)
+	r.load(first, r.savedDump(first), saved)
+	r.contest(firstQuietKey, first, last)
+	r.contest(firstQuietKey+1, last, first)
+	r.traffic(r.hosts...)
+	r.refuse(last, renamedStruct)
+	r.traffic(r.hosts...)
+	r.end()
+}
+
+// replace stops the old hosts for good, and starts new ones. Only the last old host is upgraded, and
+// so brings all entries along.
+func (r *rollout) replace() {
+	r.start(oldStruct, node.DirectionBoth, node.DirectionBoth)
+	order := r.shuffled(r.hosts)
+	first := r.join(grownStruct, node.DirectionBoth)
+	nodetest.Pass(2 * noticed)
+	r.wantServing(first, false)
+	r.traffic(r.hosts...)
+	r.retire(order[0])
+	r.traffic(r.hosts...)
+	r.change(order[1], grownStruct, r.anyWay())
+	r.wantServing(first, true)
+	r.retire(order[1])
+	r.join(grownStruct, node.DirectionBoth)
+	r.end()
+}
+
+// replaceWithDump replaces all hosts. The first new host gets a dump of an old one.
+func (r *rollout) replaceWithDump() {
+	r.start(oldStruct, node.DirectionBoth, node.DirectionBoth)
+	r.traffic(r.hosts...)
+	order := r.shuffled(r.hosts)
+	first := r.join(grownStruct, node.DirectionBoth)
+	nodetest.Pass(2 * noticed)
+	r.retire(order[0])
+	r.wantServing(first, false)
+	r.load(first, jsonDump(r.t, order[1].Member), r.side(oldStruct))
+	r.traffic(r.hosts...)
+	second := r.join(grownStruct, node.DirectionBoth)
+	r.retire(order[1])
+	r.wantServing(second, true)
+	r.traffic(r.hosts...)
+	r.end()
+}
+
+// retire stops a host for good. It leaves, or it dies and an operator removes it.
+func (r *rollout) retire(h *convertingHost) {
+	r.t.Helper()
+	dies := r.random.IntN(2) == 0
+	r.t.Logf("%s is gone; it has died: %t", h.Config.Node, dies)
+	if !dies {
+		h.Retire()
+	}
+	h.Down(dies)
+	h.Kernel.Close()
+	r.hosts = slices.DeleteFunc(r.hosts, func(other *convertingHost) bool { return other == h })
+	if dies {
+		nodetest.Until(r.t, h.Config.Node+" is removed", func() bool { return r.hosts[0].Remove(r.t.Context(), h.Config.Node) == nil })
+	}
+	nodetest.Pass(noticed)
+}
+
+// TestConvertRollout changes a struct while all hosts write, delete and count. Each story runs with
+// hooks for even seeds, and by scan for odd ones.
 func TestConvertRollout(t *testing.T) {
 	t.Parallel()
-	for seed := range nodetest.Seeds(24) {
-		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				r := &rollout{t: t, random: rand.New(rand.NewPCG(seed, 0)), tenants: make(map[int]uint64), hits: make(map[int]uint64)}
-				r.hosts = startConverting(t, seed, 4, countsHits, func(c *node.Config) {
-					c.Capture, c.ScanInterval = []mapwatch.Mode{mapwatch.ModeFexit, mapwatch.ModeScan}[seed%2], 2*time.Second
-					c.TombstoneMinAge, c.ForgetAfter = 40*time.Second, time.Hour
-					c.Join = []string{"10.0.0.1:7946", "10.0.0.2:7946"}
+	for _, story := range []struct {
+		name string
+		play func(*rollout)
+	}{
+		{"upgrade", (*rollout).upgrade},
+		{"directions", (*rollout).directions},
+		{"expire", (*rollout).outlastExpire},
+		{"refusal and rollback", (*rollout).refusedRollback},
+		{"refusal and load", (*rollout).refusedLoad},
+		{"replace", (*rollout).replace},
+		{"replace with a dump", (*rollout).replaceWithDump},
+	} {
+		for seed := range nodetest.Seeds(24) {
+			t.Run(fmt.Sprint(story.name, "/seed ", seed), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					story.play(&rollout{
+						t:      t,
+						random: rand.New(rand.NewPCG(seed, 0)),
+						rig:    nodetest.New(t, seed, nodetest.LAN),
+						mode:   []mapwatch.Mode{mapwatch.ModeFexit, mapwatch.ModeScan}[seed%2],
+						sides:  make(map[string]*side),
+						sent:   make(map[*convertingHost]map[int]uint64),
+					})
 				})
-				for key := range firstQuietKey + 2*quietKeys {
-					r.written++
-					r.tenants[key] = r.written
-					r.hosts[key%len(r.hosts)].setTenant(key, r.written)
-				}
-				nodetest.Pass(3 * noticed)
-				r.roll(grownStruct, firstQuietKey)
-				r.roll(oldStruct, firstQuietKey+quietKeys)
 			})
-		})
+		}
 	}
 }
