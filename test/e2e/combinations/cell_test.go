@@ -225,6 +225,17 @@ func (c cell) String() string {
 	return strings.ReplaceAll(name, "`", "")
 }
 
+// namesBytes reports whether the configuration names the field by its bytes, and not by its name.
+func (c cell) namesBytes() bool { return c.sample%3 == 2 }
+
+// holdsConnections reports whether the manual takes the cell's map for a table of connections.
+func (c cell) holdsConnections() bool {
+	return c.kind.References || slices.Contains([]option{newestDeletes, takeover, idleTimeout, keeps, free}, c.option)
+}
+
+// converts reports whether the cell's map keeps its entries when its struct changes.
+func (c cell) converts() bool { return c.form == single && !c.holdsConnections() }
+
 // hasCounts reports whether the map has a count field. For percpu: sum, each cell has one.
 func (c cell) hasCounts() bool { return c.kind.isCount() || c.percpu == "sum" }
 

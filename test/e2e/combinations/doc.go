@@ -7,7 +7,8 @@
 // A cell is one combination. It works, or the agent refuses it at the start with the reason. A BPF
 // program takes one key of each working cell through a story, and a model of the manual judges the
 // kernel maps after each step. Where the agent cannot recognize one kind of write, it must warn of
-// that write at its start. A control is a cell without its declaration, and must fail.
+// that write at its start. At the end, the cell's struct changes, and the agent converts the entries
+// or saves them. A control is a cell without its declaration, and must fail.
 //
 // The flag -agent tests another binary, such as a release, and -cells selects cells by name.
 //

@@ -12,13 +12,16 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
 
+	"github.com/mapgossip/mapgossip/node/status"
 	"github.com/mapgossip/mapgossip/test/agenttest"
 	"github.com/mapgossip/mapgossip/test/need"
 )
@@ -43,6 +46,10 @@ type host struct {
 	program, disk, pins, path string // The path leads to the network namespace.
 	agent                     *agenttest.Agent
 	client                    http.Client
+
+	mu     sync.Mutex
+	status status.Status // All cells share one answer, because it describes all maps.
+	readAt time.Time
 }
 
 // newHosts returns hosts on one bridge, whose agents do not run yet.
@@ -168,6 +175,20 @@ func (h *host) scan(name string) error {
 		return fmt.Errorf("scan on %s: %s", h.name(), response.Status)
 	}
 	return nil
+}
+
+// findings returns what the agent has said about a map within the last second.
+func (h *host) findings(name string) (status.Findings, error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if time.Since(h.readAt) > time.Second {
+		h.status = status.Status{}
+		if err := h.agent.Get("/v1/status", &h.status); err != nil {
+			return nil, err
+		}
+		h.readAt = time.Now()
+	}
+	return slices.DeleteFunc(slices.Clone(h.status.Findings), func(f status.Finding) bool { return f.Map != name }), nil
 }
 
 func (h *host) takeOver(name string) error {

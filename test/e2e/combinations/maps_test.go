@@ -89,7 +89,7 @@ func (r *run) fields(h *host) (fields []string) {
 	name := "value.field"
 	if r.kind.inKey() {
 		name = "key[0:4]"
-	} else if r.sample%3 == 2 {
+	} else if r.namesBytes() {
 		name = fmt.Sprintf("value[%d:%d]", r.field.at, r.field.at+r.field.width)
 	}
 	if text := r.declaration(h); text != "" {
@@ -103,7 +103,7 @@ func (r *run) fields(h *host) (fields []string) {
 
 // load runs a host's loader. A later call replaces the cell's maps by empty ones.
 func (r *run) load(h int) {
-	spec, l := r.spec(), &r.loaded[h]
+	spec, l := r.spec(r.layout), &r.loaded[h]
 	if r.option == evictDeletes && r.isLRU() && h != a { // A flood must evict only on host a.
 		spec.MaxEntries *= 4
 	}

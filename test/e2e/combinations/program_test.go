@@ -16,7 +16,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-const valueBytes = 32
+// These are the sizes of a cell's value, before and after its struct has changed.
+const smallValue, grownValue = 32, 64
 
 // member is a number in a value.
 type member struct {
@@ -38,7 +39,11 @@ func (m member) store(value []byte, n uint64) {
 func (m member) cut(n uint64) uint64 { return n << (64 - 8*m.width) >> (64 - 8*m.width) }
 
 // layout is the struct of a cell's values. Each member has a word of its own.
-type layout struct{ field, state, start, packets member }
+type layout struct {
+	valueBytes                   int
+	field, state, start, packets member
+	added                        []member // Only the grown struct has these. They stay zero.
+}
 
 func (c cell) layout() layout {
 	word := func(i int) int { return (c.sample + i) % 4 * 8 }
@@ -46,7 +51,23 @@ func (c cell) layout() layout {
 	if c.sample%2 == 1 && field.width != 6 {
 		field.at += 8 - field.width
 	}
-	return layout{field, member{"state", word(1), 4}, member{"start", word(2), 8}, member{"packets", word(3), 8}}
+	return layout{smallValue, field, member{"state", word(1), 4}, member{"start", word(2), 8}, member{"packets", word(3), 8}, nil}
+}
+
+// grownLayout returns the second version of the struct. It has a further member, and the old ones
+// have other places and another order. A field that the configuration names by its bytes stays.
+func (c cell) grownLayout() layout {
+	l := c.layout()
+	l.valueBytes = grownValue
+	l.added = []member{{"added", l.state.at, 8}}
+	moved := []*member{&l.state, &l.start, &l.packets}
+	if !c.namesBytes() {
+		moved = append(moved, &l.field)
+	}
+	for _, m := range moved {
+		m.at = smallValue + (m.at+8)%smallValue
+	}
+	return l
 }
 
 func unsigned(width int) btf.Type {
@@ -57,9 +78,9 @@ func unsigned(width int) btf.Type {
 }
 
 // spec describes a kernel map of the cell, with its types.
-func (c cell) spec() *ebpf.MapSpec {
-	l := c.layout()
-	members := []member{l.field, l.state, l.start, l.packets}
+func (c cell) spec(l layout) *ebpf.MapSpec {
+	members := append([]member{l.field, l.state, l.start, l.packets}, l.added...)
+	valueBytes := uint32(l.valueBytes)
 	slices.SortFunc(members, func(a, b member) int { return a.at - b.at })
 	value, section := &btf.Struct{Name: "value", Size: valueBytes}, &btf.Datasec{Name: ".bss", Size: valueBytes}
 	for _, m := range members {
@@ -104,7 +125,7 @@ const (
 	packetOffset = 4 // of the member, in the value
 	packetKey    = 8
 	packetValue  = 16
-	packetBytes  = packetValue + valueBytes
+	packetBytes  = packetValue + grownValue
 )
 
 // newProgram loads an XDP program that changes m as each packet says. It returns 0 after a success.
@@ -136,7 +157,7 @@ func newProgram(m *ebpf.Map) (*ebpf.Program, error) {
 	}
 	inPlace := func(operation int, size asm.Size, write asm.Instruction) {
 		width := int32(size.Sizeof())
-		body := asm.Instructions{asm.And.Imm(offset, valueBytes-width), asm.Add.Reg(asm.R0, offset), write, asm.Mov.Imm(asm.R0, 0), asm.Return()}
+		body := asm.Instructions{asm.And.Imm(offset, int32(m.ValueSize())-width), asm.Add.Reg(asm.R0, offset), write, asm.Mov.Imm(asm.R0, 0), asm.Return()}
 		skip := asm.Instruction{OpCode: asm.JNE.Op(asm.ImmSource), Dst: op, Constant: int64(operation) + int64(width), Offset: int16(len(body))}
 		code = append(append(code, skip), body...)
 	}

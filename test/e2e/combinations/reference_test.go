@@ -58,7 +58,7 @@ func TestEachOptionHasCells(t *testing.T) {
 	covered := []string{
 		"fields", "into", "inner", "percpu: same", "percpu: any", "percpu: sum", // Kinds and shapes have these.
 		"key", "types", "profile", "exclude", "members", // These name bytes, or choose options and maps.
-		"convert", "loader", // These matter only between two versions of a map, which the tests of node cover.
+		"convert", "loader", // Each cell changes its struct with the defaults. The tests of node have the other values.
 		"group", // The order of updates leaves no trace in a kernel map.
 		"timer", // It needs a program with a callback, which test/e2e/nat has.
 	}
@@ -93,11 +93,21 @@ Some options exclude each other or a kind of field, and 'mapgossip agent --check
 In [per-CPU maps](map-types.md#per-cpu-maps) and in LRU maps of 'OUTER/*', the agent cannot recognize a few kinds of writes, and warns of them at its start.
 `
 
+// conversions returns the paragraph that names the columns and rows in which no cell converts.
+func conversions(columns, rows []string, converts map[string]bool) string {
+	list := func(titles []string) string {
+		return strings.Join(slices.DeleteFunc(slices.Clone(titles), func(title string) bool { return converts[title] }), ", ")
+	}
+	return "\nWhen a map's struct changes, the agent [converts its entries](upgrades.md#change-a-maps-layout). In these columns and rows, the new map starts empty instead, and the agent saves the old entries as a dump:\n\n" +
+		"- Columns: " + list(columns) + ".\n- Rows, which mark a table of connections: " + list(rows) + ".\n"
+}
+
 // TestReference: the reference says what the cells demand.
 func TestReference(t *testing.T) {
 	var columns, rows []string
 	variants := make(map[string][]string)   // by column
 	working := make(map[[2]string][]string) // the variants, by row and column
+	converts := make(map[string]bool)       // by row, and by column
 	add := func(list []string, item string) []string {
 		if slices.Contains(list, item) {
 			return list
@@ -116,6 +126,8 @@ func TestReference(t *testing.T) {
 		variants[c.column] = add(variants[c.column], c.variant)
 		if at := [2]string{row, c.column}; c.refusals() == nil {
 			working[at] = add(working[at], c.variant)
+			converts[row] = converts[row] || c.converts()
+			converts[c.column] = converts[c.column] || c.converts()
 		}
 	}
 	table := "| | " + strings.Join(columns, " | ") + " |\n" + strings.Repeat("| --- ", len(columns)+1) + "|\n"
@@ -133,7 +145,7 @@ func TestReference(t *testing.T) {
 		}
 		table += " |\n"
 	}
-	want := strings.ReplaceAll(introduction+table+conclusion, "'", "`")
+	want := strings.ReplaceAll(introduction+table+conclusion, "'", "`") + conversions(columns, rows, converts)
 
 	const file = root + "docs/reference/combinations.md"
 	if *update {

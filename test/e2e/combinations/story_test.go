@@ -177,7 +177,7 @@ func (r *run) afterRestart() {
 	r.settle("a restart")
 }
 
-// afterJoin is the last chapter, in which host c has joined.
+// afterJoin is the chapter in which host c has joined.
 func (r *run) afterJoin() {
 	firstOfA, lastOfA, lastOfB, lastOfC := place{a, false}, place{a, true}, place{b, true}, place{c, true}
 	r.want[c] = absent()
@@ -258,8 +258,8 @@ func (r *run) replace(h int) {
 	r.receive(h)
 }
 
-// expiry is the whole story of a map with expire. It alone depends on real time, so it requests no
-// scans, which would wait for those of the other cells.
+// expiry is the story of a map with expire, up to the change of its struct. It depends on real time,
+// so it requests no scans, which would wait for those of the other cells.
 func (r *run) expiry() {
 	p := r.visibleUse(a)
 	used := time.Now()
@@ -275,7 +275,6 @@ func (r *run) expiry() {
 	}
 	r.await("packets", r.judge)
 	if r.warnings[hiddenIdleness] {
-		r.finished = true
 		return
 	}
 	// With initial bytes, the last refresh may be older than the last packet. Inner maps must keep the
@@ -295,5 +294,4 @@ func (r *run) expiry() {
 	if idle := time.Since(used); idle < lifetime*3/4 || idle > lifetime+replacedAfter {
 		r.fail(fmt.Errorf("expire is %v, and took %v", lifetime, idle.Round(time.Second)))
 	}
-	r.finished = true
 }

@@ -210,15 +210,16 @@ func (cl *cluster) play() {
 	}
 	start(a, b)
 	cl.each((*run).writes)
-	if !slices.ContainsFunc(admitted, func(r *run) bool { return !r.finished }) {
-		return
+	goesOn := func(r *run) bool { return !r.finished && !r.option.expires() }
+	if slices.ContainsFunc(admitted, goesOn) {
+		cl.hosts[a].agent.Stop(cl.t)
+		cl.each((*run).whileDown)
+		start(a)
+		cl.each((*run).afterRestart)
+		start(c)
+		cl.each((*run).afterJoin)
 	}
-	cl.hosts[a].agent.Stop(cl.t)
-	cl.each((*run).whileDown)
-	start(a)
-	cl.each((*run).afterRestart)
-	start(c)
-	cl.each((*run).afterJoin)
+	cl.each((*run).changeStruct)
 	cl.each(func(r *run) { r.settle("the end") })
 }
 

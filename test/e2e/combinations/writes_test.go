@@ -51,7 +51,7 @@ func (r *run) fieldAt(p place) uint64 {
 // put writes a whole value from the model, with a counter of zero.
 func (r *run) put(p place) {
 	e, l := &r.want[p.host], r.loaded[p.host]
-	value := make([]byte, valueBytes)
+	value := make([]byte, r.valueBytes)
 	r.state.store(value, e.state)
 	if counter, _ := r.counter(); counter != r.field {
 		r.field.store(value, r.fieldAt(p))
@@ -217,7 +217,7 @@ func (r *run) remove(p place) {
 
 // erase deletes the element, and leaves the model alone. In an array, user space writes zeros.
 func (r *run) erase(p place) {
-	m, zeros := r.loaded[p.host].maps[0], make([]byte, valueBytes)
+	m, zeros := r.loaded[p.host].maps[0], make([]byte, r.valueBytes)
 	switch {
 	case r.isArray() && r.percpu != "":
 		r.must(m.Put(r.key(p.host), slices.Repeat([][]byte{zeros}, r.slots())))
@@ -245,7 +245,7 @@ func (r *run) removed(p place, step string) {
 
 // evict inserts other keys until the kernel has evicted the element.
 func (r *run) evict(p place) {
-	value := make([]byte, valueBytes)
+	value := make([]byte, r.valueBytes)
 	r.state.store(value, 1)
 	for n := uint32(1000); ; n++ {
 		values, err := r.read(p.host)
