@@ -80,8 +80,8 @@ const (
 // noticed is the time after which each agent has seen a change of its map, also by scan.
 const noticed = 7 * time.Second
 
-// renamedStruct lacks a member of grownStruct and has a new one, so neither converts to the other.
-const renamedStruct = "hits tenant rate"
+// refusedStruct lacks a member of grownStruct and has a new one, so neither converts to the other.
+const refusedStruct = "hits tenant rate"
 
 const rolloutTombstoneAge = 40 * time.Second
 
@@ -450,7 +450,7 @@ func (r *rollout) savedDump(h *convertingHost) string {
 	}
 	for _, f := range s.Findings {
 		for name, content := range h.Disk.Files() {
-			if f.Code == status.Code("unconverted") && strings.Contains(f.String(), name+" ") {
+			if f.Code == status.CodeUnconverted && strings.Contains(f.String(), name+" ") {
 				return string(content)
 			}
 		}
@@ -484,7 +484,7 @@ func (r *rollout) refusedRollback() {
 	r.start(grownStruct, node.DirectionBoth, node.DirectionBoth)
 	r.traffic(r.hosts...)
 	canary := r.shuffled(r.hosts)[0]
-	r.refuse(canary, renamedStruct)
+	r.refuse(canary, refusedStruct)
 	r.wantServing(canary, false)
 	r.write(canary, firstQuietKey)
 	r.write(canary, firstQuietKey+1)
@@ -505,13 +505,13 @@ func (r *rollout) refusedLoad() {
 	order := r.shuffled(r.hosts)
 	first, last := order[0], order[1]
 	saved := r.side(grownStruct).clone()
-	r.refuse(first, renamedStruct)
+	r.refuse(first, refusedStruct)
 	r.wantServing(first, false)
 	r.load(first, r.savedDump(first), saved)
 	r.contest(firstQuietKey, first, last)
 	r.contest(firstQuietKey+1, last, first)
 	r.traffic(r.hosts...)
-	r.refuse(last, renamedStruct)
+	r.refuse(last, refusedStruct)
 	r.traffic(r.hosts...)
 	r.end()
 }
@@ -525,10 +525,13 @@ func (r *rollout) replace() {
 	nodetest.Pass(2 * noticed)
 	r.wantServing(first, false)
 	r.traffic(r.hosts...)
+	r.wantLast(order[0], false)
 	r.retire(order[0])
 	r.traffic(r.hosts...)
+	r.wantLast(order[1], true)
 	r.change(order[1], grownStruct, r.anyWay())
 	r.wantServing(first, true)
+	r.wantLast(order[1], false)
 	r.retire(order[1])
 	r.join(grownStruct, node.DirectionBoth)
 	r.end()
@@ -550,6 +553,14 @@ func (r *rollout) replaceWithDump() {
 	r.wantServing(second, true)
 	r.traffic(r.hosts...)
 	r.end()
+}
+
+// wantLast checks whether leave refuses, because a host is the last with its layout.
+func (r *rollout) wantLast(h *convertingHost, want bool) {
+	r.t.Helper()
+	if got := h.MapStatus(r.t).LastOfLayout; got != want {
+		r.t.Fatalf("%s is the last with its layout: %t, want %t", h.Config.Node, got, want)
+	}
 }
 
 // retire stops a host for good. It leaves, or it dies and an operator removes it.

@@ -13,8 +13,6 @@ import (
 	"github.com/mapgossip/mapgossip/node/status"
 )
 
-const unconverted = status.Code("unconverted")
-
 // changeStruct is the last chapter, in which the loaders of all hosts install the grown struct.
 func (r *run) changeStruct() {
 	if r.without != "" { // A control must have failed by now, and not because it converts.
@@ -62,7 +60,7 @@ func (r *run) judgeFindings() error {
 }
 
 func (r *run) judgeUnconverted(h *host, findings status.Findings) error {
-	at := slices.IndexFunc(findings, func(f status.Finding) bool { return f.Code == unconverted })
+	at := slices.IndexFunc(findings, func(f status.Finding) bool { return f.Code == status.CodeUnconverted })
 	if found := at >= 0; found == r.converts() {
 		return fmt.Errorf("the agent reports unconverted entries: %t, want %t", found, !found)
 	}
