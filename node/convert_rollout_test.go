@@ -10,10 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
-	"github.com/mapgossip/mapgossip/node/status"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
@@ -250,7 +248,7 @@ const (
 func (r *rollout) change(h *convertingHost, members string, way int) {
 	r.t.Helper()
 	r.side(members).convert(r.side(h.structText()))
-	r.install(h, members, way, "map converted", "map converted")
+	r.install(h, members, way, "map converted", "map converted", "map was reopened")
 	r.judge(h)
 }
 
@@ -279,7 +277,7 @@ func (r *rollout) install(h *convertingHost, members string, way int, moments ..
 		h.reboot(members)
 		h.Up()
 	default:
-		moments = append(moments, "map is no longer replicated here", "map was reopened", "map bound")
+		moments = append(moments, "map is no longer replicated here", "map bound")
 		h.killAt(moments[r.random.IntN(len(moments))], func() { h.pin(members) })
 		if way == agentDiesAndReboots {
 			h.reboot(members)
@@ -427,38 +425,6 @@ func (r *rollout) refuse(h *convertingHost, members string) {
 	r.judge(h)
 }
 
-// wantServing demands that a host takes traffic, and that a roll-out may go on or not.
-func (r *rollout) wantServing(h *convertingHost, mayGoOn bool) {
-	r.t.Helper()
-	s, err := h.Status(r.t.Context())
-	if err != nil {
-		r.t.Fatal(err)
-	}
-	fit, _ := finding.DemandFor([]string{"flows"}).MetBy(s)
-	goesOn, _ := h.ReadyForRollout(r.t.Context())
-	if !s.Healthy || !s.Ready || !fit || goesOn != mayGoOn {
-		r.t.Fatalf("%s: healthy %t, ready %t, fit %t; the roll-out may go on: %t, want %t: %q", h.Config.Node, s.Healthy, s.Ready, fit, goesOn, mayGoOn, s.Findings.Lines())
-	}
-}
-
-// savedDump returns the file that the finding of a refusal names.
-func (r *rollout) savedDump(h *convertingHost) string {
-	r.t.Helper()
-	s, err := h.Status(r.t.Context())
-	if err != nil {
-		r.t.Fatal(err)
-	}
-	for _, f := range s.Findings {
-		for name, content := range h.Disk.Files() {
-			if f.Code == status.CodeUnconverted && strings.Contains(f.String(), name+" ") {
-				return string(content)
-			}
-		}
-	}
-	r.t.Fatalf("no finding of %s names a saved dump: %q", h.Config.Node, s.Findings.Lines())
-	return ""
-}
-
 // load loads a dump with its sums. from is the model of the dump.
 func (r *rollout) load(h *convertingHost, dump string, from *side) {
 	r.t.Helper()
@@ -473,7 +439,7 @@ func (r *rollout) load(h *convertingHost, dump string, from *side) {
 	r.side(h.structText()).counts = maps.Clone(from.counts)
 	nodetest.Pass(noticed)
 	r.judge(h)
-	r.wantServing(h, true)
+	h.wantInService(true, "")
 }
 
 func (s *side) clone() *side { return &side{maps.Clone(s.writes), maps.Clone(s.counts)} }
@@ -485,7 +451,7 @@ func (r *rollout) refusedRollback() {
 	r.traffic(r.hosts...)
 	canary := r.shuffled(r.hosts)[0]
 	r.refuse(canary, refusedStruct)
-	r.wantServing(canary, false)
+	canary.wantInService(false, dumpFile)
 	r.write(canary, firstQuietKey)
 	r.write(canary, firstQuietKey+1)
 	r.traffic(r.hosts...)
@@ -506,8 +472,8 @@ func (r *rollout) refusedLoad() {
 	first, last := order[0], order[1]
 	saved := r.side(grownStruct).clone()
 	r.refuse(first, refusedStruct)
-	r.wantServing(first, false)
-	r.load(first, r.savedDump(first), saved)
+	first.wantInService(false, dumpFile)
+	r.load(first, string(first.Disk.Files()[dumpFile]), saved)
 	r.contest(firstQuietKey, first, last)
 	r.contest(firstQuietKey+1, last, first)
 	r.traffic(r.hosts...)
@@ -516,6 +482,9 @@ func (r *rollout) refusedLoad() {
 	r.end()
 }
 
+// withoutEntries is what a new host says that is the first with its layout.
+const withoutEntries = "only members with another layout"
+
 // replace stops the old hosts for good, and starts new ones. Only the last old host is upgraded, and
 // so brings all entries along.
 func (r *rollout) replace() {
@@ -523,14 +492,14 @@ func (r *rollout) replace() {
 	order := r.shuffled(r.hosts)
 	first := r.join(grownStruct, node.DirectionBoth)
 	nodetest.Pass(2 * noticed)
-	r.wantServing(first, false)
+	first.wantInService(false, withoutEntries)
 	r.traffic(r.hosts...)
 	r.wantLast(order[0], false)
 	r.retire(order[0])
 	r.traffic(r.hosts...)
 	r.wantLast(order[1], true)
 	r.change(order[1], grownStruct, r.anyWay())
-	r.wantServing(first, true)
+	first.wantInService(true, "")
 	r.wantLast(order[1], false)
 	r.retire(order[1])
 	r.join(grownStruct, node.DirectionBoth)
@@ -545,12 +514,12 @@ func (r *rollout) replaceWithDump() {
 	first := r.join(grownStruct, node.DirectionBoth)
 	nodetest.Pass(2 * noticed)
 	r.retire(order[0])
-	r.wantServing(first, false)
+	first.wantInService(false, withoutEntries)
 	r.load(first, jsonDump(r.t, order[1].Member), r.side(oldStruct))
 	r.traffic(r.hosts...)
 	second := r.join(grownStruct, node.DirectionBoth)
 	r.retire(order[1])
-	r.wantServing(second, true)
+	second.wantInService(true, "")
 	r.traffic(r.hosts...)
 	r.end()
 }
