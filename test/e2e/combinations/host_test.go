@@ -12,7 +12,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -177,18 +176,18 @@ func (h *host) scan(name string) error {
 	return nil
 }
 
-// findings returns what the agent has said about a map within the last second.
-func (h *host) findings(name string) (status.Findings, error) {
+// recentStatus returns a status that the agent has given within the last second.
+func (h *host) recentStatus() (status.Status, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if time.Since(h.readAt) > time.Second {
-		h.status = status.Status{}
-		if err := h.agent.Get("/v1/status", &h.status); err != nil {
-			return nil, err
+		var s status.Status
+		if err := h.agent.Get("/v1/status", &s); err != nil {
+			return s, err
 		}
-		h.readAt = time.Now()
+		h.status, h.readAt = s, time.Now()
 	}
-	return slices.DeleteFunc(slices.Clone(h.status.Findings), func(f status.Finding) bool { return f.Map != name }), nil
+	return h.status, nil
 }
 
 func (h *host) takeOver(name string) error {

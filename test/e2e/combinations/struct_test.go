@@ -5,25 +5,33 @@ package combinations
 import (
 	"errors"
 	"fmt"
-	"net/http"
+	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/node/status"
 )
 
-// changeStruct is the last chapter, in which the loaders of all hosts install the grown struct.
-func (r *run) changeStruct() {
-	if r.without != "" { // A control must have failed by now, and not because it converts.
-		return
-	}
-	lastOfA := place{a, true}
-	r.setState(lastOfA)
-	if !r.isKept() { // A new connection would keep an element that the new map lacks.
-		r.packet(lastOfA, r.now(), "a packet before the struct changes")
-	}
+// This file has the last chapters, in which the loaders of all hosts install the grown struct. A
+// control plays none of them: it must have failed before, and not because its map converts.
 
+// beforeChange gives the cell an element with a field and a sum.
+func (r *run) beforeChange() {
+	p := place{a, true}
+	if !r.want[a].present {
+		r.writeNew(p, r.now())
+		r.await("an insert", r.judge)
+	}
+	// A new connection would keep an element that the new map lacks.
+	if !r.isKept() && !r.warnings[hiddenIdleness] {
+		r.use(p, r.now())
+	}
+	r.setState(p)
+}
+
+// changeStruct gives each host an empty map with the grown struct.
+func (r *run) changeStruct() {
 	r.layout = r.grownLayout()
 	if !r.converts() {
 		r.entry = element{}
@@ -32,61 +40,66 @@ func (r *run) changeStruct() {
 	for h := range r.hosts {
 		r.replace(h)
 	}
-	const step = "a changed struct"
-	if !r.converts() { // Until the agents have bound the new maps, these are empty anyway.
-		r.await(step, r.judgeFindings)
-	}
-	r.settle(step)
-	r.setState(lastOfA)
-	r.await(step, r.judgeFindings)
-	r.await(step, r.judgeProbe)
 }
 
-// judgeFindings demands the finding unconverted on each host, unless the cell converts.
-func (r *run) judgeFindings() error {
+// awaitChange waits until the agents have converted the element, or saved it. It asks no agent,
+// because that would hold up the maps of the other cells.
+func (r *run) awaitChange() {
+	r.await("a changed struct", r.judge)
 	for _, h := range r.hosts {
-		if !h.runs() {
-			continue
-		}
-		findings, err := h.findings(r.name)
-		if err == nil {
-			err = r.judgeUnconverted(h, findings)
-		}
-		if err != nil {
-			return fmt.Errorf("host %s: %w: %q", h.name(), err, findings.Lines())
+		if h.runs() && !r.converts() {
+			r.await("a struct that does not convert", func() error {
+				_, err := os.Stat(r.dumpOf(h))
+				return err
+			})
 		}
 	}
-	return nil
 }
 
-func (r *run) judgeUnconverted(h *host, findings status.Findings) error {
-	at := slices.IndexFunc(findings, func(f status.Finding) bool { return f.Code == status.CodeUnconverted })
-	if found := at >= 0; found == r.converts() {
-		return fmt.Errorf("the agent reports unconverted entries: %t, want %t", found, !found)
+func (r *run) dumpOf(h *host) string {
+	return filepath.Join(h.disk, "state", "unconverted-"+r.name+".json")
+}
+
+// afterChange demands that the new maps replicate, and that each agent says what has become of the old ones.
+func (r *run) afterChange() {
+	r.await("a changed struct", r.judge)
+	for _, h := range r.hosts {
+		if h.runs() {
+			r.await("a changed struct", func() error { return r.judgeStatus(h) })
+			r.takeOver(h.id)
+		}
 	}
-	if ready, _ := findings.Verdict(status.NotReady); !ready {
-		return errors.New("the host is not ready")
+	r.setState(place{a, true})
+}
+
+func (r *run) judgeStatus(h *host) error {
+	s, err := h.recentStatus()
+	if err != nil {
+		return err
 	}
-	mayGoOn := r.converts() || r.holdsConnections()
-	if goesOn, _ := findings.Verdict(status.BlocksRollout); goesOn != mayGoOn {
-		return fmt.Errorf("a roll-out may go on: %t, want %t", goesOn, mayGoOn)
+	var own status.Findings
+	for _, f := range s.Findings {
+		if f.Map == r.name {
+			own = append(own, f)
+		}
 	}
-	if r.converts() {
+	ready, _ := own.Verdict(status.NotReady)
+	goesOn, _ := own.Verdict(status.BlocksRollout)
+	fit, _ := finding.DemandFor([]string{r.name}).MetBy(s)
+	unconverted := strings.Join(own.OfCode(status.CodeUnconverted).Lines(), "\n")
+	switch {
+	case !ready:
+		err = errors.New("it is not ready")
+	case !fit && r.option != takeover && !r.option.isOneWay():
+		err = errors.New("it is unfit")
+	case goesOn != (r.converts() || r.holdsConnections()):
+		err = fmt.Errorf("a roll-out may go on: %t, want %t", goesOn, !goesOn)
+	case r.converts() && unconverted != "":
+		err = errors.New("it has not converted its entries")
+	case !r.converts() && !strings.Contains(unconverted, r.dumpOf(h)):
+		err = errors.New("no finding names its dump")
+	default:
 		return nil
 	}
-	files, err := filepath.Glob(h.disk + "/state/*")
-	isNamed := func(file string) bool { return strings.Contains(findings[at].String(), file) }
-	if err == nil && !slices.ContainsFunc(files, isNamed) {
-		err = errors.New("the finding names no file in the state directory")
-	}
-	return err
-}
-
-// judgeProbe demands that a load balancer may send traffic to host a.
-func (r *run) judgeProbe() error {
-	code, body, err := r.hosts[a].agent.Request("/fitz?map=" + r.name)
-	if err == nil && code != http.StatusOK {
-		err = fmt.Errorf("/fitz answers %d: %s", code, body)
-	}
-	return err
+	return fmt.Errorf("host %s: %w: %q", h.name(), err, own.Lines())
 }

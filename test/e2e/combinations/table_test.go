@@ -210,8 +210,11 @@ func (cl *cluster) play() {
 	}
 	start(a, b)
 	cl.each((*run).writes)
-	goesOn := func(r *run) bool { return !r.finished && !r.option.expires() }
-	if slices.ContainsFunc(admitted, goesOn) {
+	// The struct changes while these agents are stopped. A running agent changes one map after
+	// another, which for so many maps can take longer than expire.
+	restarted := []int{a, b}
+	if !admitted[0].option.expires() {
+		restarted = []int{a, c}
 		cl.hosts[a].agent.Stop(cl.t)
 		cl.each((*run).whileDown)
 		start(a)
@@ -219,8 +222,15 @@ func (cl *cluster) play() {
 		start(c)
 		cl.each((*run).afterJoin)
 	}
+	cl.each(func(r *run) { r.finished = r.without != "" })
+	cl.each((*run).beforeChange)
+	for _, h := range restarted {
+		cl.hosts[h].agent.Stop(cl.t)
+	}
 	cl.each((*run).changeStruct)
-	cl.each(func(r *run) { r.settle("the end") })
+	start(restarted...)
+	cl.each((*run).awaitChange)
+	cl.each((*run).afterChange)
 }
 
 // check returns the agent's complaint about the maps of some runs. Host b has all options.
