@@ -90,7 +90,7 @@ func (r *run) judgeStatus(h *host) error {
 	switch {
 	case !ready:
 		err = errors.New("it is not ready")
-	case !fit && r.option != takeover && !r.option.isOneWay():
+	case !fit && r.option != takeover: // A host may be on standby.
 		err = errors.New("it is unfit")
 	case goesOn != (r.converts() || r.holdsConnections()):
 		err = fmt.Errorf("a roll-out may go on: %t, want %t", goesOn, !goesOn)
