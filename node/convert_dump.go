@@ -102,6 +102,7 @@ func (d *dumper) write(ctx context.Context, f *formerMap) {
 		f.Dump.Written = true
 		d.disk.writeMeta()
 		d.log.Info("the entries of the former layout are saved", "map", f.Dump.Map, "file", d.disk.dir.PathOf(name))
+		d.maintain(ctx) // The findings already name the files of the other maps.
 	})
 }
 
