@@ -20,6 +20,7 @@ import (
 func (r *run) beforeChange() {
 	p := place{a, true}
 	if !r.want[a].present {
+		r.sum = 0 // It has expired, or the insert resets it.
 		r.writeNew(p, r.now())
 		r.await("an insert", r.judge)
 	}
