@@ -47,6 +47,12 @@ type keyCount struct {
 	hits uint64
 }
 
+func (s *side) clone() *side { return &side{maps.Clone(s.writes), maps.Clone(s.counts)} }
+
+func (s *side) dropCounts(key int) {
+	maps.DeleteFunc(s.counts, func(_ uint64, c keyCount) bool { return c.key == key })
+}
+
 // takeWrites merges the writes of another side for which carried is true.
 func (s *side) takeWrites(from *side, carried func(keyWrite) bool) {
 	for key, w := range from.writes {
@@ -411,7 +417,7 @@ func (r *rollout) outlastExpire() {
 	for began := time.Now(); time.Since(began) < rolloutTombstoneAge+noticed; {
 		busy(first)
 	}
-	maps.DeleteFunc(r.side(grownStruct).counts, func(_ uint64, c keyCount) bool { return c.key == idleKey })
+	r.side(grownStruct).dropCounts(idleKey)
 	r.count(last, idleKey)
 	r.end()
 }
@@ -425,24 +431,28 @@ func (r *rollout) refuse(h *convertingHost, members string) {
 	r.judge(h)
 }
 
-// load loads a dump with its sums. from is the model of the dump.
+// load loads a dump, of which from is the model. An entry that wins sets its sum, too.
 func (r *rollout) load(h *convertingHost, dump string, from *side) {
 	r.t.Helper()
 	if _, err := h.Load(r.t.Context(), "flows", strings.NewReader(dump), node.LoadOptions{Counters: true}); err != nil {
 		r.t.Fatal(err)
 	}
+	s := r.side(h.structText())
 	for key, w := range from.writes {
-		if !w.deleted {
-			r.note(h, key, w)
+		if !w.deleted && w.number > s.writes[key].number {
+			s.writes[key] = w
+			s.dropCounts(key)
+			for number, c := range from.counts {
+				if c.key == key {
+					s.counts[number] = c
+				}
+			}
 		}
 	}
-	r.side(h.structText()).counts = maps.Clone(from.counts)
 	nodetest.Pass(noticed)
 	r.judge(h)
 	h.wantInService(true, "")
 }
-
-func (s *side) clone() *side { return &side{maps.Clone(s.writes), maps.Clone(s.counts)} }
 
 // refusedRollback takes one host to a struct that does not convert, and back. The keys that it has
 // deleted meanwhile stay deleted, and the other hosts lose nothing else.
@@ -463,8 +473,8 @@ func (r *rollout) refusedRollback() {
 	r.end()
 }
 
-// refusedLoad goes on after a refusal, with the dump that the first host has saved. The keys that
-// either side deletes meanwhile stay deleted.
+// refusedLoad goes on after a refusal, with the dump that each host has saved. A late load undoes
+// nothing that either side has written or deleted meanwhile.
 func (r *rollout) refusedLoad() {
 	r.start(grownStruct, node.DirectionBoth, node.DirectionBoth)
 	r.traffic(r.hosts...)
@@ -473,12 +483,16 @@ func (r *rollout) refusedLoad() {
 	saved := r.side(grownStruct).clone()
 	r.refuse(first, refusedStruct)
 	first.wantInService(false, dumpFile)
-	r.load(first, string(first.Disk.Files()[dumpFile]), saved)
 	r.contest(firstQuietKey, first, last)
-	r.contest(firstQuietKey+1, last, first)
+	r.remove(last, firstQuietKey+1)
+	r.traffic(r.hosts...)
+	nodetest.Pass(rolloutTombstoneAge)
+	r.load(first, string(first.Disk.Files()[dumpFile]), saved)
+	r.contest(firstQuietKey+2, last, first)
 	r.traffic(r.hosts...)
 	r.refuse(last, refusedStruct)
 	r.traffic(r.hosts...)
+	r.load(last, string(last.Disk.Files()[dumpFile]), r.side(grownStruct))
 	r.end()
 }
 
