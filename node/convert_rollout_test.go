@@ -397,26 +397,25 @@ func (r *rollout) outlastExpire() {
 	r.start(oldStruct, node.DirectionBoth, node.DirectionBoth)
 	order := r.shuffled(r.hosts)
 	first, last := order[0], order[1]
-	busy := func(h *convertingHost) {
-		for key := range rolloutCounted {
-			r.count(h, rolloutKeys+key)
+	countFor := func(h *convertingHost, d time.Duration) {
+		for began := time.Now(); time.Since(began) < d; nodetest.Pass(noticed) {
+			for key := range rolloutCounted {
+				r.count(h, rolloutKeys+key)
+			}
 		}
-		r.traffic(h)
 	}
 	r.count(first, idleKey)
-	busy(first)
+	countFor(first, noticed)
 	r.change(first, grownStruct, r.anyWay())
-	for began := time.Now(); time.Since(began) < r.expire+noticed; {
-		busy(last)
-	}
+	// Writes come only at the end, because an agent renews an entry that falls due while it fills a map.
+	countFor(last, r.expire)
+	r.traffic(last)
 	r.judge(first)
 	if r.random.IntN(2) == 0 { // A client returns early.
 		r.traffic(first)
 	}
 	r.change(last, grownStruct, r.anyWay())
-	for began := time.Now(); time.Since(began) < rolloutTombstoneAge+noticed; {
-		busy(first)
-	}
+	countFor(first, rolloutTombstoneAge+noticed)
 	r.side(grownStruct).dropCounts(idleKey)
 	r.count(last, idleKey)
 	r.end()
