@@ -98,7 +98,7 @@ func conversions(columns, rows []string, converts map[string]bool) string {
 	list := func(titles []string) string {
 		return strings.Join(slices.DeleteFunc(slices.Clone(titles), func(title string) bool { return converts[title] }), ", ")
 	}
-	return "\nWhen a map's struct changes, the agent [converts its entries](upgrades.md#change-a-maps-layout). In these columns and rows, the new map starts empty instead, and the agent saves the old entries as a dump:\n\n" +
+	return "\nWhen a map's struct changes, the agent [converts its entries](upgrades.md#convert-the-entries). In these columns and rows, the new map starts empty instead, and the agent saves the old entries as a dump:\n\n" +
 		"- Columns: " + list(columns) + ".\n- Rows, which mark a table of connections: " + list(rows) + ".\n"
 }
 
