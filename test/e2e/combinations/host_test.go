@@ -13,12 +13,14 @@ import (
 	"path/filepath"
 	"runtime"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
 
+	"github.com/mapgossip/mapgossip/node/status"
 	"github.com/mapgossip/mapgossip/test/agenttest"
 	"github.com/mapgossip/mapgossip/test/need"
 )
@@ -43,6 +45,10 @@ type host struct {
 	program, disk, pins, path string // The path leads to the network namespace.
 	agent                     *agenttest.Agent
 	client                    http.Client
+
+	mu     sync.Mutex
+	status status.Status // All cells share one answer, because it describes all maps.
+	readAt time.Time
 }
 
 // newHosts returns hosts on one bridge, whose agents do not run yet.
@@ -168,6 +174,20 @@ func (h *host) scan(name string) error {
 		return fmt.Errorf("scan on %s: %s", h.name(), response.Status)
 	}
 	return nil
+}
+
+// recentStatus returns a status that the agent has given within the last second.
+func (h *host) recentStatus() (status.Status, error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if time.Since(h.readAt) > time.Second {
+		var s status.Status
+		if err := h.agent.Get("/v1/status", &s); err != nil {
+			return s, err
+		}
+		h.status, h.readAt = s, time.Now()
+	}
+	return h.status, nil
 }
 
 func (h *host) takeOver(name string) error {

@@ -210,16 +210,27 @@ func (cl *cluster) play() {
 	}
 	start(a, b)
 	cl.each((*run).writes)
-	if !slices.ContainsFunc(admitted, func(r *run) bool { return !r.finished }) {
-		return
+	// The struct changes while these agents are stopped. A running agent changes one map after
+	// another, which for so many maps can take longer than expire.
+	restarted := []int{a, b}
+	if !admitted[0].option.expires() {
+		restarted = []int{a, c}
+		cl.hosts[a].agent.Stop(cl.t)
+		cl.each((*run).whileDown)
+		start(a)
+		cl.each((*run).afterRestart)
+		start(c)
+		cl.each((*run).afterJoin)
 	}
-	cl.hosts[a].agent.Stop(cl.t)
-	cl.each((*run).whileDown)
-	start(a)
-	cl.each((*run).afterRestart)
-	start(c)
-	cl.each((*run).afterJoin)
-	cl.each(func(r *run) { r.settle("the end") })
+	cl.each(func(r *run) { r.finished = r.without != "" })
+	cl.each((*run).beforeChange)
+	for _, h := range restarted {
+		cl.hosts[h].agent.Stop(cl.t)
+	}
+	cl.each((*run).changeStruct)
+	start(restarted...)
+	cl.each((*run).awaitChange)
+	cl.each((*run).afterChange)
 }
 
 // check returns the agent's complaint about the maps of some runs. Host b has all options.
