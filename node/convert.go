@@ -162,6 +162,9 @@ func planFor(b *binding, f *formerMap) (*convert.Plan, error) {
 		return nil, errors.New("it holds global variables")
 	}
 	plan, err := convert.Compile(f.layout(), b.layout())
+	if err != nil && f.Conversion.Types == "" && b.sides.types != "" {
+		return nil, errors.New("no types (BTF) of the former layout are saved: it had none, or its agent had convert=off or was of 0.8.0 or older")
+	}
 	if err == nil {
 		entries, _ := f.store.Len()
 		err = plan.CheckCount(entries)

@@ -80,29 +80,29 @@ func (n *Node) unconverted(b *binding) (list status.Findings) {
 		add(status.BlocksRollout, "only members with another layout have got its entries",
 			fmt.Sprintf("give one of them this layout, or run '%s' here with a dump of theirs", b.loadCommand("FILE"))+orAccept)
 	case len(b.sides.Dumps) > 0:
-		add(0, "this host has entries of a former layout that were not converted", "if the map needs them, "+n.dumper.remedy(b)+". Otherwise remove the file")
+		add(0, "this host has entries of a former layout that were not converted", "if the map needs them, "+n.dumper.remedy(b)+
+			". If all writes were made with the old layout, add --replace, which also repeats their deletes and sums. Otherwise remove the file")
 	}
 	return list
 }
 
-// remedy says how the entries of a former layout get into b. Any refusal can hide a rename.
+// remedy says how the entries of a former layout get into b.
 func (d *dumper) remedy(b *binding) string {
-	adapt := "; first correct in the file what does not fit, such as the name of a struct member that was renamed"
-	if b.sides.types == "" {
-		adapt = "; first give the hex in the file the new layout"
-	}
+	fromOldHost := fmt.Sprintf("the output of 'mapgossip dump %s -o json' on a host with the old layout", phrase.Word(b.Name))
 	if len(b.sides.Dumps) == 0 || !d.disk.inUse() {
-		return fmt.Sprintf("run '%s' here with a backup, or with the output of 'mapgossip dump %s -o json' on a host with the old layout", b.loadCommand("FILE"), phrase.Word(b.Name)) + adapt
+		return fmt.Sprintf("run '%s' here with a backup, or with %s", b.loadCommand("FILE"), fromOldHost)
 	}
 	var commands []string
 	for _, file := range b.sides.Dumps {
 		commands = append(commands, "'"+b.loadCommand(d.disk.dir.PathOf(file))+"'")
 	}
-	remedy := "run " + strings.Join(commands, " and ")
+	load := "run " + strings.Join(commands, " and ")
 	if d.failure != nil && slices.ContainsFunc(b.sides.Dumps, d.isPending) {
-		remedy += fmt.Sprintf(" once the agent can save that file (%v)", d.failure)
+		load += fmt.Sprintf(" once the agent can save that file (%v)", d.failure)
 	}
-	return remedy + adapt
+	// Any refusal can hide a rename.
+	return "correct in the saved dump what does not fit, such as the name of a renamed struct member, and then " + load +
+		". If the dump has no value_text, give its hex the new layout, or load " + fromOldHost
 }
 
 // loadCommand returns the command that restores b from a dump, with the sums if a load can set them.

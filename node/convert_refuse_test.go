@@ -89,6 +89,7 @@ func TestRefusalSavesEntriesAndStopsRollout(t *testing.T) {
 		wantColumn(t, "customer", map[int]uint64{1: 7, 3: 3}, a, b)
 		wantColumn(t, "hits", map[int]uint64{1: 11}, a, b)
 		b.wantInService(true, dumpFile)
+		b.wantInService(true, "add --replace")
 		if err := b.Disk.Mount().Remove(dumpFile); err != nil {
 			t.Fatal(err)
 		}
@@ -156,7 +157,7 @@ func TestUnconvertibleMapsStayInService(t *testing.T) {
 					// The empty map leaves the dump alone, so a rollback can load it.
 					pin(oldStruct)
 					nodetest.Pass(3 * noticed)
-					h.loadDump(dumpFile, "tenant", node.LoadOptions{Strict: true})
+					h.loadDump(dumpFile, "tenant", node.LoadOptions{})
 					wantColumn(t, "tenant", map[int]uint64{0: 7}, h)
 					h.wantInService(true, "")
 				})
@@ -368,5 +369,44 @@ func TestSavedDumpLosesToLaterChanges(t *testing.T) {
 		// A correction of the file counts, because nobody has changed that entry since.
 		corrected := bytes.ReplaceAll(b.Disk.Files()[dumpFile], []byte("tenant"), []byte("port"))
 		wrote(t, "changed=2")(b.Load(t.Context(), "flows", bytes.NewReader(corrected), node.LoadOptions{}))
+	})
+}
+
+func TestSavedDumpSaysThatItKeepsSums(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := startConverting(t, 1, 1, countsHits)[0]
+		h.write(1, map[string]uint64{"tenant": 7, "hits": 5})
+		nodetest.Pass(3 * noticed)
+		h.upgrade(renamedStruct)
+		h.loadDump(dumpFile, "customer", node.LoadOptions{Counters: true})
+		h.add(1, "hits", 4)
+		nodetest.Pass(3 * noticed)
+		dump := bytes.ReplaceAll(h.Disk.Files()[dumpFile], []byte("tenant"), []byte("customer"))
+		r, err := h.Load(t.Context(), "flows", bytes.NewReader(dump), node.LoadOptions{Counters: true})
+		if err != nil || !strings.Contains(r.Warnings, "1 entry was not loaded") {
+			t.Errorf("got %+v, %v", r, err)
+		}
+		wantColumn(t, "hits", map[int]uint64{1: 9}, h)
+		h.loadDump(dumpFile, "customer", node.LoadOptions{Counters: true, Replace: true})
+		wantColumn(t, "hits", map[int]uint64{1: 5}, h)
+	})
+}
+
+// The hex of a dump without types may fit the new layout by its size alone.
+func TestSavedDumpWithoutTypesIsDoubtful(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := startConverting(t, 1, 1, func(c *node.Config) { c.Maps[0].Convert = "off" })[0]
+		h.setTenant(1, 7)
+		nodetest.Pass(noticed)
+		h.Down(false)
+		h.Config.Maps[0].Convert = ""
+		h.pin("hits tenant")
+		h.Up()
+		nodetest.Pass(noticed)
+		h.wantInService(false, "no types (BTF) of the former layout are saved")
+		_, err := h.Load(t.Context(), "flows", bytes.NewReader(h.Disk.Files()[dumpFile]), node.LoadOptions{Strict: true})
+		if err == nil || !strings.Contains(err.Error(), "without types") {
+			t.Errorf("got %v, want a refusal", err)
+		}
 	})
 }

@@ -50,7 +50,7 @@ func (ds *doubts) add(d keytext.Doubt, line int, subject func() string) {
 func (c doubtCase) refusedByStrict() bool {
 	switch c.doubt {
 	case doubtHostBits, doubtMember, doubtColumn, doubtReplace, doubtMixed, doubtCPUs, doubtPermanent,
-		doubtExpires, doubtGone, doubtRenamed, doubtHexWins, doubtTextWins, doubtShared:
+		doubtExpires, doubtGone, doubtRenamed, doubtHexWins, doubtTextWins, doubtShared, doubtUntyped:
 		return true
 	}
 	return c.doubt.RefusedByStrict() || c.subject == linesAsKeys

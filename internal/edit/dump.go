@@ -66,6 +66,9 @@ func (l *list) addDumpedJSON(text []byte, fingerprint string, line int) error {
 		}
 		return fmt.Errorf("key %q: %w", keytext.Shorten(e.Key), err)
 	}
+	if e.KeepsVersion && e.ValueText == "" && l.format.DumpValue.Known() {
+		l.doubts.add(doubtUntyped, line, quoted("the value", e.Value))
+	}
 	if err := l.noteVersion(e.savedVersion, time.Time(e.Time)); err != nil {
 		return fmt.Errorf("key %q: %w", keytext.Shorten(e.Key), err)
 	}

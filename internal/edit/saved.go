@@ -3,11 +3,13 @@ package edit
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/keytext"
 	"github.com/mapgossip/mapgossip/internal/phrase"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
@@ -15,6 +17,8 @@ import (
 // An agent saves the entries that it cannot convert as a dump. A load of that dump finishes the
 // conversion by hand, so its entries keep their versions. With new ones, they would undo each change
 // that was made since, on either side of the roll-out.
+
+const doubtUntyped keytext.Doubt = "the agent has saved it without types, so its bytes are loaded as they are: check what they mean in the map's layout"
 
 // savedVersion is what a load reads of an inspect.SavedEntry, besides its time.
 type savedVersion struct {
@@ -58,7 +62,10 @@ func (w *writer) restoreKey(it Iteration, key, value []byte, version crdt.Versio
 	switch order := version.Compare(cur.Version); {
 	case !known || order > 0:
 		w.writeAs(it, key, value, version)
-	case isUnchanged: // The sums stay, too, because programs have counted on.
+	case isUnchanged:
+		if w.hasOtherSums(it, key, value) { // They stay, because programs may have counted on.
+			w.outdated++
+		}
 	case order == 0: // Somebody has corrected the file after its first load.
 		w.writeKey(it, key, value)
 	default:
@@ -70,11 +77,22 @@ func (w *writer) restoreKey(it Iteration, key, value []byte, version crdt.Versio
 	}
 }
 
+// hasOtherSums reports whether a value sets the counters to other numbers than their sums.
+func (w *writer) hasOtherSums(it Iteration, key, value []byte) bool {
+	numbers := w.list.numbers(value)
+	if numbers == nil {
+		return false
+	}
+	sums := make([]uint64, len(numbers))
+	copy(sums, it.Counts.Sum(key))
+	return !slices.Equal(sums, numbers)
+}
+
 // warnOfOutdated adds a warning if entries of a saved dump were left out.
 func (w *writer) warnOfOutdated() {
 	if w.outdated == 0 {
 		return
 	}
-	warning := fmt.Sprintf("%s changed or deleted after the dump was saved, and not loaded: to let the file win, add --replace", phrase.Agree(w.outdated, "entry was", "entries were"))
+	warning := fmt.Sprintf("%s not loaded, because the map has a later write, a later delete or other sums: to let the file win, add --replace", phrase.Agree(w.outdated, "entry was", "entries were"))
 	w.report.Warnings = strings.TrimPrefix(w.report.Warnings+"\n"+warning, "\n")
 }
