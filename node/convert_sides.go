@@ -1,6 +1,8 @@
 package node
 
 import (
+	"slices"
+
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/convert"
@@ -96,7 +98,7 @@ func (pr *progress) reviewSides(b *binding, now int64) {
 		return
 	}
 	s := &b.sides
-	if pr.cluster.Layouts(b.Name) != nil {
+	if b.mayMeet(pr.cluster.Layouts(b.Name)) {
 		s.apart = true
 		s.apartAt = now
 	}
@@ -115,6 +117,18 @@ func (pr *progress) reviewSides(b *binding, now int64) {
 	case gossip.OlderSideFound:
 		s.Awaits = true
 	}
+}
+
+// mayMeet reports whether the tombstones of b can reach another of these layouts. Without types, they
+// can only if nothing but the map's type or its fields differ.
+func (b *binding) mayMeet(layouts []gossip.Layout) bool {
+	if b.sides.types != "" {
+		return len(layouts) > 0
+	}
+	ours := gossipMap(b)
+	return slices.ContainsFunc(layouts, func(l gossip.Layout) bool {
+		return l.Type != ours.Type && l.KeyBytes == ours.KeyBytes && l.ValueBytes == ours.ValueBytes
+	})
 }
 
 // olderSide says whether members with another layout had entries or sums before the store of b began.
