@@ -66,7 +66,7 @@ func TestKernelTimer(t *testing.T) {
 	start := func(node, target string, kernel mapwatch.Kernel, join ...string) *Node {
 		c := DefaultConfig()
 		c.Node, c.Kernel, c.Join = node, kernel, join
-		c.Maps = []MapConfig{{Name: "timed", Target: target, MapOptions: MapOptions{Deletes: DeletesNewest, Timer: time.Second}}}
+		c.Maps = []MapConfig{{Name: "timed", Target: target, MapOptions: MapOptions{Fields: "value[16:24]: same", Deletes: DeletesNewest, Timer: time.Second}}}
 		c.Bind = netip.MustParseAddrPort("127.0.0.1:0")
 		c.SyncInterval = 500 * time.Millisecond
 		c.Logger = slog.New(slog.DiscardHandler)
