@@ -190,6 +190,10 @@ func TestOnlyCounterIsDeclaredWithoutState(t *testing.T) {
 				writeQuota(t, hosts[0], 930)
 				hosts.want(t, "as a plain field", 930)
 				declare := byLosingState
+				// Without state and without a seed, the first host could count before any member tells it of the other layout.
+				if c.first == "" {
+					hosts[0].Config.Join = []string{hosts[1].Config.Bind.String()}
+				}
 				if c.together {
 					for _, h := range hosts {
 						h.Down(false)
