@@ -102,7 +102,7 @@ func TestTypedWritesAndReads(t *testing.T) {
 }
 
 func TestQueryWinsOverBody(t *testing.T) {
-	wantAnswer(t, echoEditor{}, `POST /v1/maps/m/put?key=k&value=v {"key": 1, "value": 2}`, 200, `"k v"`)
+	wantAnswer(t, echoEditor{}, `POST /v1/maps/m/put?key=k&value=v&strict=0 {"key": 1, "value": 2}`, 200, `"k v"`)
 	wantAnswer(t, echoEditor{}, `POST /v1/maps/m/put?key=k {}`, 200, `"k "`)
 	wantAnswer(t, echoEditor{}, `POST /v1/maps/m/delete?key=k anything`, 200, `"k"`)
 }
@@ -416,6 +416,20 @@ func wantWarning(t *testing.T, n Node, request, part string) {
 	}
 }
 
+// wantDoubt checks that a write is refused with part in its error, and that strict=0 makes that a
+// warning. If part is empty, the write must be plain.
+func wantDoubt(t *testing.T, n Node, request, part string) {
+	t.Helper()
+	if part == "" {
+		wantWarning(t, n, request, "")
+		return
+	}
+	wantAnswer(t, n, "POST "+request, 400, part)
+	route, body, _ := strings.Cut(request, " ")
+	path, query, _ := strings.Cut(route, "?")
+	wantWarning(t, n, path+"?strict=0&"+query+" "+body, part)
+}
+
 // memberWith returns a member whose map has ruleLayouts and these options, and the path of that map.
 func memberWith(t *testing.T, o node.MapOptions) (*nodetest.Member, string) {
 	rig := nodetest.New(t, 1, nodetest.LAN)
@@ -427,7 +441,7 @@ func memberWith(t *testing.T, o node.MapOptions) (*nodetest.Member, string) {
 	return a, "/v1/maps/" + config.Maps[0].Name
 }
 
-func TestChangedExpiresGetsWarning(t *testing.T) {
+func TestChangedExpiresIsRefused(t *testing.T) {
 	for _, fields := range []string{"", "value.burst: time s"} {
 		synctest.Test(t, func(t *testing.T) {
 			a, m := memberWith(t, node.MapOptions{Expire: time.Hour, Fields: fields})
@@ -436,29 +450,36 @@ func TestChangedExpiresGetsWarning(t *testing.T) {
 			typed, dump := read("?typed=1"), read("")
 			withoutTime := regexp.MustCompile(`"time":"[^"]*",`).ReplaceAllString(typed, "")
 			wantWarning(t, a, m+"/put "+withoutTime, "")
-			for _, request := range []string{"/put " + typed, "/load?strict=1 " + typed, "/load?strict=1 " + dump} {
+			for _, request := range []string{"/put " + typed, "/load " + typed, "/load " + dump} {
 				pass(time.Minute) // The entry has been renewed since the read.
 				wantWarning(t, a, m+request, "")
-				wantWarning(t, a, m+strings.Replace(request, `"expires":"20`, `"expires":"21`, 1), `ignores "expires"`)
+			}
+			wantDoubt(t, a, m+"/put "+strings.Replace(typed, `"expires":"20`, `"expires":"21`, 1), "no lifetime")
+			wantDoubt(t, a, m+"/load "+strings.Replace(withoutTime, `"expires":"20`, `"expires":"21`, 1), "no lifetime")
+			for _, ofOtherLifetime := range []string{typed, dump} {
+				wantDoubt(t, a, m+"/load "+strings.Replace(ofOtherLifetime, `"expires":"20`, `"expires":"21`, 1), "")
 			}
 			read("")
 		})
 	}
 	synctest.Test(t, func(t *testing.T) {
 		a, m := memberWith(t, node.MapOptions{})
-		wantWarning(t, a, m+`/put {"key": 1, "value": {}, "expires": "2030-01-01T00:00:00Z"}`, `ignores "expires"`)
+		wantDoubt(t, a, m+`/put {"key": 1, "value": {}, "expires": "2030-01-01T00:00:00Z"}`, "no lifetime")
+		wantDoubt(t, a, m+`/load {"key": 1, "value": {}, "node": "a", "time": "2000-01-01T00:00:00.52Z", "expires": "2030-01-01T00:00:00Z"}`, "no lifetime")
 	})
 }
 
-func TestIgnoredPartsGetWarning(t *testing.T) {
+func TestIgnoredPartsAreRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, m := memberWith(t, node.MapOptions{Fields: "value.burst: count"})
 		const counter = "the number 0 for the counter value.burst"
 		for _, c := range []struct{ request, warning string }{
 			{"/put?key=1&value=rate=5,burst=0", counter},
 			{`/put {"key": 1, "value": "burst=0 rate=5"}`, counter},
-			{"/load?strict=1&value=rate=5,burst=0 1", counter},
-			{"/put?key=1&value=rate=5,burst=0&counters=1", ""},
+			{"/load?value=rate=5,burst=0 1", counter},
+			{`/put {"key": 1, "value": {"rate": 5, "burst": 0}}`, ""}, // The sum is zero, too.
+			{"/put?key=1&value=0x0000000000000000", ""},
+			{"/put?key=1&value=rate=5,burst=9&counters=1", ""},
 			{"/put?key=1&value=rate=0", ""},
 			{"/load?value=rate=0 1", ""},
 			{`/put {"key": 1, "value": "rate=0"}`, ""},
@@ -468,12 +489,16 @@ func TestIgnoredPartsGetWarning(t *testing.T) {
 			{`/load?typed=1 [{"key": 1, "value": "rate=0"}, {"key": 1, "value": {"burst": 0}}]`, counter},
 			{"/put?key=1&value=rate=5", ""},
 			{"/put?key=1&value=0x0500000000000000", ""},
-			{`/put {"key": 1, "value": {"rate": 5, "burst": 0}}`, ""},
-			{`/put?key=1&value=rate=5 {"key": 2, "value": {}}`, "the body is ignored"},
-			{`/load?typed=1&strict=1 [{"key": 1, "deleted": true}]`, "does not delete"},
+			{`/put {"key": 1, "value": {"rate": 5, "burst": 0}}`, counter},
+			{`/put {"key": 1, "value": {"rate": 0}}`, ""},
+			{`/put {"key": 1, "value": {"rate": 5, "burst": 9}}`, ""},
+			{`/put {"key": 1, "value": {"rate": 5, "burst": 8}}`, "the number 8"},
+			{`/put {"key": 1, "value": {"rate": 5, "burst": 8}, "node": "a", "time": "2000-01-01T00:00:00Z"}`, ""}, // It was read.
+			{`/put?key=1&value=rate=5 {"key": 2, "value": {}}`, "both the query and the body"},
+			{`/load?typed=1 [{"key": 1, "deleted": true}]`, "does not delete"},
 			{`/delete {"key": 2}`, ""},
 		} {
-			wantWarning(t, a, m+c.request, c.warning)
+			wantDoubt(t, a, m+c.request, c.warning)
 		}
 		listing := wantAnswer(t, a, "GET "+m+"/entries?typed=1&tombstones=1", 200, `"deleted":true`)
 		wantWarning(t, a, m+"/load?typed=1 "+listing, "")

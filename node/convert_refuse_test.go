@@ -228,7 +228,7 @@ func TestDumpKeepsTimes(t *testing.T) {
 		element, _ := h.Map.Get(countedKey(1))
 		until := binary.NativeEndian.Uint64(element[8:])
 		h.upgrade("port customer until")
-		h.loadDump(dumpFile, "customer", node.LoadOptions{Strict: true})
+		h.loadDump(dumpFile, "customer", node.LoadOptions{})
 		wantColumn(t, "until", map[int]uint64{1: until}, h)
 	})
 }
@@ -383,7 +383,7 @@ func TestSavedDumpSaysThatItKeepsSums(t *testing.T) {
 		nodetest.Pass(3 * noticed)
 		dump := bytes.ReplaceAll(h.Disk.Files()[dumpFile], []byte("tenant"), []byte("customer"))
 		r, err := h.Load(t.Context(), "flows", bytes.NewReader(dump), node.LoadOptions{Counters: true})
-		if err != nil || !strings.Contains(r.Warnings, "1 entry was not loaded") {
+		if err != nil || r.Outdated != 1 {
 			t.Errorf("got %+v, %v", r, err)
 		}
 		wantColumn(t, "hits", map[int]uint64{1: 9}, h)
@@ -404,7 +404,7 @@ func TestSavedDumpWithoutTypesIsDoubtful(t *testing.T) {
 		h.Up()
 		nodetest.Pass(noticed)
 		h.wantInService(false, "no types (BTF) of the former layout are saved")
-		_, err := h.Load(t.Context(), "flows", bytes.NewReader(h.Disk.Files()[dumpFile]), node.LoadOptions{Strict: true})
+		_, err := h.Load(t.Context(), "flows", bytes.NewReader(h.Disk.Files()[dumpFile]), node.LoadOptions{})
 		if err == nil || !strings.Contains(err.Error(), "without types") {
 			t.Errorf("got %v, want a refusal", err)
 		}

@@ -322,7 +322,7 @@ func TestSavedDumpOfRenumberedEnum(t *testing.T) {
 		dump := string(a.Disk.Files()[dumpFile])
 		wrote(t, "correct value_text")(a.Load(t.Context(), "flows", strings.NewReader(dump), node.LoadOptions{}))
 		corrected := strings.ReplaceAll(dump, "LOG", "PASS")
-		wrote(t, "added=2")(a.Load(t.Context(), "flows", strings.NewReader(corrected), node.LoadOptions{Strict: true}))
+		wrote(t, "added=2")(a.Load(t.Context(), "flows", strings.NewReader(corrected), node.LoadOptions{}))
 		nodetest.Pass(noticed)
 		wantColumn(t, "tenant", map[int]uint64{1: 2, 2: 1}, a)
 	})

@@ -7,7 +7,6 @@ import (
 	"io"
 	"net/netip"
 	"strings"
-	"time"
 
 	"github.com/mapgossip/mapgossip/internal/edit"
 	"github.com/mapgossip/mapgossip/internal/finding"
@@ -23,30 +22,34 @@ import (
 type LoadOptions struct {
 	Value    string            // Value is the value for each key of a list, as for Put. A dump takes none.
 	Replace  bool              // Replace first deletes the entries that the file lacks.
-	Force    bool              // Force lets Replace accept a file without a usable key, which empties the map.
+	Force    bool              // Force lets Replace delete most entries, or all of them.
 	DryRun   bool              // DryRun checks and counts, and writes nothing.
 	Progress func(WriteReport) // Progress receives the counts so far, on the caller's goroutine. It may be nil.
-	Strict   bool              // Strict refuses a file that would get WriteReport.Warnings, except for the warnings that 'mapgossip load --help' exempts.
 	Except   string            // Except has the addresses and prefixes to cut out of a list, between commas. The word "members" stands for all members.
 	Column   string            // Column is the number, from 1, or the heading of the table's column that has the keys.
 	Counters bool              // Counters also sets the count fields, as PutCounters does. A map with such fields takes a dump of Entries only with Counters.
 	Typed    bool              // Typed means that the file has JSON objects whose key and value are JSON values, as docs/http.md describes. Without Typed, such a file is recognized unless it is also a dump in hex.
-	Delete   bool              // Delete deletes the keys of a typed file. It excludes all other options but DryRun, Progress, Strict and Typed.
+	Delete   bool              // Delete deletes the keys of a typed file. It excludes all other options but DryRun, Progress and Typed.
 }
 
 // WriteReport counts what Put, Delete or Load did. See [status.WriteReport].
 type WriteReport = status.WriteReport
 
-// ErrInput means that the input of Put, Delete or Load is malformed or does not fit the map. No
-// content has changed.
+// ErrInput means that the input of Put, Delete or Load is malformed, has two likely meanings, or does
+// not fit the map. No content has changed.
 var ErrInput = edit.ErrInput
+
+// Lenient returns a context in which Put, PutCounters, Delete and Load take input with two likely
+// meanings literally, and say so in WriteReport.Warnings. It is the commands' --strict=false, and also
+// holds for the methods of api.Client. As part of the context, it passes through wrappers of a Node.
+func Lenient(ctx context.Context) context.Context { return edit.Lenient(ctx) }
 
 // Put gives a key a new version with that value, even if the value is unchanged. The write counts
 // on every host, and makes this member the entry's owner. Both texts are in a form of ParseKey.
 // The key must be complete and unambiguous; fields that the value omits are zero. A time field also
 // takes now, +1h, "in 1h", "1h ago" and RFC 3339. An empty value
 // stands for the default of the map's profile, and is an error without one. Put leaves count fields
-// alone, and warns in WriteReport.Warnings of one that is not zero, or that the value names.
+// alone, and refuses a value that names one, or gives it another number than its sum.
 //
 // Put returns when the entry is in this host's kernel map, unless the host is on standby or
 // WriteReport.Pending is set. It does not wait for other members. Members whose map has another
@@ -71,18 +74,6 @@ func (n *Node) put(ctx context.Context, mapName, key, value string, o edit.Optio
 	}
 	report, err := m.Put(ctx, key, value, o)
 	return n.noteWrite(ctx, report, err)
-}
-
-// CheckExpires is for a program that puts an entry from JSON, whose members "time" and "expires" are
-// written and expires. An entry has no lifetime of its own, so Put cannot change when it expires.
-// CheckExpires returns a warning of that, or "" if expires is what a read of the entry has returned.
-// Call it before Put, with the same texts. It writes nothing, and has the errors of Put.
-func (n *Node) CheckExpires(ctx context.Context, mapName, key, value string, written, expires time.Time) (warning string, err error) {
-	m, err := n.editable(ctx, mapName)
-	if err != nil {
-		return "", err
-	}
-	return m.CheckExpires(ctx, key, value, edit.Lifetime{Written: written, Expires: expires})
 }
 
 // Delete is like Put, but deletes the key, whoever wrote it. An absent key is no error. A
@@ -126,11 +117,11 @@ func (n *Node) Load(ctx context.Context, mapName string, file io.Reader, o LoadO
 
 // noteWrite logs the warnings about the input of a write, and returns its arguments. It adds a
 // warning if members with another layout do not get the write. The log has named these members
-// already, and LoadOptions.Strict has been checked, so that warning refuses nothing.
+// already.
 func (n *Node) noteWrite(ctx context.Context, r WriteReport, err error) (WriteReport, error) {
 	if r.Warnings != "" && !r.DryRun {
 		for warning := range strings.SplitSeq(r.Warnings, "\n") {
-			n.log.Warn("doubtful input was written", "map", r.Map, "doubt", warning)
+			n.log.Warn("a write has a warning", "map", r.Map, "warning", warning)
 		}
 	}
 	if others := n.cluster.OtherSide(r.Map); len(others) > 0 {
@@ -192,6 +183,10 @@ func (n *Node) editable(ctx context.Context, mapName string) (*edit.Map, error) 
 			capacity = capacity.Without(b.Translation().Subset())
 		}
 		m.Format = edit.Format{Shape: b.HostShape(), Declared: b.DeclaredKey(), Fields: b.Translation(), Capacity: capacity.Writable}
+		for _, other := range n.maps.byName {
+			takesIPv4 := other.Kernel != nil && other.DeclaredKey().TakesIPv4(new(other.HostShape()))
+			m.Format.HasIPv4Map = m.Format.HasIPv4Map || takesIPv4
+		}
 		config = b.MapConfig
 		m.Renews = b.State.List.ExpiresUnowned()
 		m.Options = b.MapOptions

@@ -102,25 +102,26 @@ func TestPutCountersOnStandby(t *testing.T) {
 	})
 }
 
-func TestWriteNamesIgnoredCounter(t *testing.T) {
+func TestWriteRefusesCounter(t *testing.T) {
 	editCounting(t, func(t *testing.T, a, b *nodetest.Host) {
-		const want = "the number 9 for the counter value[8:12]: a write ignores count fields: add --counters"
-		if r, err := a.Put(t.Context(), "flows", keyText(1), countedText(0, 9, 8)); err != nil || !strings.Contains(r.Warnings, want) {
-			t.Errorf("put: %+v, %v", r, err)
+		const want = "the number 9 for the counter value[8:12]: a write leaves count fields alone: add --counters"
+		wrote(t, want)(a.Put(t.Context(), "flows", keyText(1), countedText(0, 9, 8)))
+		wrote(t, want)(a.Load(t.Context(), "flows", bpftoolDump(counted(0, 9, 6)), node.LoadOptions{}))
+		wrote(t, "add --counters")(a.Put(t.Context(), "flows", keyText(1), countedText(0, 0, 0)))
+		wrote(t, "add --counters")(a.Load(t.Context(), "flows", strings.NewReader(jsonDump(t, a.Member)), node.LoadOptions{}))
+		wantSums(t, 1, counted(2, 3000, 7), a, b)
+
+		r, err := a.Put(node.Lenient(t.Context()), "flows", keyText(1), countedText(0, 9, 8))
+		if err != nil || !strings.Contains(r.Warnings, want) {
+			t.Errorf("lenient put: %+v, %v", r, err)
 		}
 		wantSums(t, 1, counted(2, 3000, 8), a, b)
-		r, err := a.Load(t.Context(), "flows", bpftoolDump(counted(0, 9, 6)), node.LoadOptions{Strict: true})
-		if err != nil || !strings.Contains(r.Warnings, want) {
-			t.Errorf("strict load: %+v, %v", r, err)
+		for _, plain := range []string{countedText(0, 0, 5), countedText(2, 3000, 6)} {
+			if r, err := a.Put(t.Context(), "flows", keyText(1), plain); err != nil || r.Warnings != "" {
+				t.Errorf("put of %s: %+v, %v", plain, r, err)
+			}
 		}
 		wantSums(t, 1, counted(2, 3000, 6), a, b)
-		if r, err := a.Put(t.Context(), "flows", keyText(1), countedText(0, 0, 8)); err != nil || r.Warnings != "" {
-			t.Errorf("put without a number: %+v, %v", r, err)
-		}
-		if r, err := a.Put(t.Context(), "flows", keyText(1), countedText(0, 0, 0)); err != nil || !strings.Contains(r.Warnings, "add --counters") {
-			t.Errorf("put of zeros, as for a reset: %+v, %v", r, err)
-		}
-		wrote(t, "add --counters")(a.Load(t.Context(), "flows", strings.NewReader(jsonDump(t, a.Member)), node.LoadOptions{}))
 	})
 }
 
@@ -147,7 +148,7 @@ func TestLoadCountersAddsUpCPUs(t *testing.T) {
 func TestLoadTakesFieldsOfInsertingCPU(t *testing.T) {
 	editCounting(t, func(t *testing.T, a, b *nodetest.Host) {
 		dump := bpftoolDump(counted(1, 10, 0), counted(2, 20, 9), counted(4, 40, 0))
-		wrote(t, "changed=1")(a.Load(t.Context(), "flows", dump, node.LoadOptions{Counters: true, Strict: true}))
+		wrote(t, "changed=1")(a.Load(t.Context(), "flows", dump, node.LoadOptions{Counters: true}))
 		wantSums(t, 1, counted(7, 70, 9), a, b)
 	})
 }
@@ -168,7 +169,7 @@ func TestLoadCountersRestoresOnce(t *testing.T) {
 		}
 		nodetest.Pass(5 * time.Second)
 		load := func(l *nodetest.Host, dryRun bool) (node.WriteReport, error) {
-			return l.Load(t.Context(), "flows", strings.NewReader(backup), node.LoadOptions{Counters: true, Strict: true, Replace: true, DryRun: dryRun})
+			return l.Load(t.Context(), "flows", strings.NewReader(backup), node.LoadOptions{Counters: true, Replace: true, DryRun: dryRun})
 		}
 		want := "added=1 renewed=0 changed=2 deleted=2"
 		if a.Map.Shape().IsArray() { // The deleted element has kept its counters.

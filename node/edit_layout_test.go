@@ -45,13 +45,13 @@ func TestLoadIntoAnotherLayout(t *testing.T) {
 		wrote(t, "added=1")(a.Put(t.Context(), "flows", "7", fmt.Sprintf("id=42,seen=%d,out=3", int64(a.Uptime()))))
 		dump := jsonDump(t, a.Member)
 		nodetest.Pass(10 * time.Second)
-		wrote(t, "added=1")(b.Load(t.Context(), "flows", strings.NewReader(dump), node.LoadOptions{Strict: true}))
+		wrote(t, "added=1")(b.Load(t.Context(), "flows", strings.NewReader(dump), node.LoadOptions{}))
 		want, _ := binary.Append(nil, binary.NativeEndian, []uint64{9, 0, 42, uint64(b.Uptime() - 10*time.Second)})
 		if got, _ := b.Map.Get(binary.NativeEndian.AppendUint32(nil, 7)); string(got) != string(want) {
 			t.Errorf("the kernel map has %x, want %x", got, want)
 		}
 		edited := strings.NewReplacer(`"value":"2a`, `"value":"2b`, "id: 42", "id: 43").Replace(dump)
-		wrote(t, "contradicts shared_key or shared_value")(a.Load(t.Context(), "flows", strings.NewReader(edited), node.LoadOptions{Strict: true}))
+		wrote(t, "contradicts shared_key or shared_value")(a.Load(t.Context(), "flows", strings.NewReader(edited), node.LoadOptions{}))
 	})
 }
 
@@ -72,7 +72,7 @@ func wantLayoutWarning(t *testing.T, n *nodetest.Member, others string) {
 	check(n.Put(t.Context(), "flows", "0x07000000", "0"))
 	check(n.Delete(t.Context(), "flows", "0x07000000"))
 	for _, dryRun := range []bool{true, false} {
-		check(n.Load(t.Context(), "flows", strings.NewReader("0x08000000\n"), node.LoadOptions{Value: "0", Strict: true, DryRun: dryRun}))
+		check(n.Load(t.Context(), "flows", strings.NewReader("0x08000000\n"), node.LoadOptions{Value: "0", DryRun: dryRun}))
 	}
 }
 

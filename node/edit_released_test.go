@@ -55,7 +55,7 @@ func loadDump(t *testing.T, n *nodetest.Member, name, mapName string) error {
 		return m.Name == mapName && strings.Contains(m.Fields, "count")
 	})
 	lines := linesOfMap(releasedFile(t, name, "dump.ndjson"), mapName)
-	report, err := n.Load(t.Context(), mapName, lines, node.LoadOptions{Strict: true, Counters: hasCounters})
+	report, err := n.Load(t.Context(), mapName, lines, node.LoadOptions{Counters: hasCounters})
 	if report.Warnings != "" {
 		t.Errorf("the load of map %s warns: %s", mapName, report.Warnings)
 	}
@@ -157,8 +157,8 @@ func TestLoadReleasedFormats(t *testing.T) {
 						t.Errorf("load %s: %v", file, err)
 					}
 				}
-				load("tenants", "tenants.typed", node.LoadOptions{Strict: true, Counters: true})
-				load("allowed", "allowed.list", node.LoadOptions{Strict: true, Value: "0x" + listed})
+				load("tenants", "tenants.typed", node.LoadOptions{Counters: true})
+				load("allowed", "allowed.list", node.LoadOptions{Value: "0x" + listed})
 				nodetest.Pass(10 * time.Second)
 				wantElements(t, kernel, want)
 			})
@@ -222,7 +222,7 @@ func TestLoadReleasedTypes(t *testing.T) {
 					m.SetLayouts(target.key, target.value)
 					n := r.Start(c, kernel, m)
 					nodetest.Pass(10 * time.Second)
-					report, err := n.Load(t.Context(), target.mapName, linesOfMap(string(dump), target.mapName), node.LoadOptions{Strict: true})
+					report, err := n.Load(t.Context(), target.mapName, linesOfMap(string(dump), target.mapName), node.LoadOptions{})
 					if err != nil || report.Warnings != "" {
 						t.Errorf("the load fails with %v, or warns: %s", err, report.Warnings)
 					}

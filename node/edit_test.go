@@ -441,7 +441,7 @@ func TestProfileSuppliesValue(t *testing.T) {
 			a := r.Start(c, kernel, m)
 			nodetest.Pass(15 * time.Second)
 			_, put := a.Put(ctx, test.name, "192.0.2.1", "")
-			_, load := a.Load(ctx, test.name, strings.NewReader("192.0.2.2\n"), node.LoadOptions{Strict: true})
+			_, load := a.Load(ctx, test.name, strings.NewReader("192.0.2.2\n"), node.LoadOptions{})
 			written := 0
 			for _, err := range []error{put, load} {
 				if err == nil {

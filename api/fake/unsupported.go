@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"time"
 
 	"github.com/mapgossip/mapgossip/node"
 )
@@ -23,11 +22,6 @@ func (f Node) Put(_ context.Context, _, _, _ string) (node.WriteReport, error) {
 // PutCounters fails with errors.ErrUnsupported.
 func (f Node) PutCounters(_ context.Context, _, _, _ string) (node.WriteReport, error) {
 	return node.WriteReport{}, unsupported("PutCounters")
-}
-
-// CheckExpires fails with errors.ErrUnsupported.
-func (f Node) CheckExpires(_ context.Context, _, _, _ string, _, _ time.Time) (string, error) {
-	return "", unsupported("CheckExpires")
 }
 
 // Delete fails with errors.ErrUnsupported.

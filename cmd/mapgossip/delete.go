@@ -1,12 +1,10 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 
 	"github.com/mapgossip/mapgossip/internal/config"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
 func deleteCommand() command {
@@ -22,35 +20,13 @@ func runDelete(ctx context.Context, c *call) error {
 		return err
 	}
 	t := c.types(c.flags.Arg(0))
-	key, err := t.keyForAgent(ctx, c.flags.Arg(1), c.warnOrRefuse)
-	if err == nil && c.Text("strict") == "true" {
-		err = t.checkStrictKey(key)
-	}
+	key, err := t.keyForAgent(ctx, c.flags.Arg(1), c.refuseOrWarn)
 	if err != nil {
 		return err
 	}
-	a, err := c.agent.Delete(ctx, t.mapName, key)
+	a, err := c.agent.Delete(c.writing(ctx), t.mapName, key)
 	if err == nil {
 		defer t.nameCover(ctx, c.flags.Arg(1), c.warn)
 	}
 	return showWrite(ctx, c, a, err)
-}
-
-// checkStrictKey returns an error if --strict refuses the delete of a key. The agent gives the other
-// warnings, and reports a key that it cannot read. Call known first.
-func (t *types) checkStrictKey(text string) error {
-	if t.failed != nil {
-		return t.failed
-	}
-	declared := t.declared()
-	shape := t.shape()
-	by := cmp.Or(t.about.KeyLayout, &layout.Layout{})
-	if prefix, _ := declared.ReadPrefix(text, &shape); prefix != prefix.Masked() {
-		return strictRefusal(fmt.Sprintf("key %q: the prefix has host bits", text))
-	}
-	_, d, _ := declared.Append(nil, text, &shape, by)
-	if d.RefusedByStrict() {
-		return strictRefusal(fmt.Sprintf("key %q: %s", text, d))
-	}
-	return nil
 }

@@ -103,7 +103,7 @@ func TestGetPrefersNumber(t *testing.T) {
 	at := agentAt(t, replies)
 	for _, test := range []struct{ text, key, warning string }{
 		{"8080", "901f", "also has the key 0x8080"},
-		{"9090", "9090", "read as hex"},
+		{"9090", "9090", "can be a number"},
 		{"5202", "5214", ""},
 		{"0x01bb", "01bb", "memory order"},
 	} {

@@ -52,7 +52,7 @@ func runLoad(ctx context.Context, c *call) (err error) {
 	var latest atomic.Pointer[node.WriteReport]
 	o := node.LoadOptions{
 		Replace: c.Text("replace") == "true", Force: c.Text("force") == "true", DryRun: c.Text("dry-run") == "true",
-		Strict: c.Text("strict") == "true", Column: c.Text("column"), Counters: c.Text("counters") == "true",
+		Column: c.Text("column"), Counters: c.Text("counters") == "true",
 		Typed:    c.Text("typed") == "true",
 		Progress: func(r node.WriteReport) { latest.Store(&r) },
 	}
@@ -63,7 +63,7 @@ func runLoad(ctx context.Context, c *call) (err error) {
 	if err := c.awaitMap(ctx, c.flags.Arg(0)); err != nil {
 		return err
 	}
-	o.Value, err = c.types(name).valueForAgent(ctx, c.Text("value"), c.warnOrRefuse)
+	o.Value, err = c.types(name).valueForAgent(ctx, c.Text("value"), c.refuseOrWarn)
 	if err != nil {
 		return err
 	}
@@ -74,7 +74,7 @@ func runLoad(ctx context.Context, c *call) (err error) {
 		}
 		return fmt.Sprintf("%s, %d deleted", share(int64(r.Added+r.Renewed+r.Changed), int64(r.Keys)), r.Deleted)
 	})
-	a, err := c.agent.Load(ctx, name, input, o)
+	a, err := c.agent.Load(c.writing(ctx), name, input, o)
 	stop()
 	return showWrite(ctx, c, a, err)
 }

@@ -148,8 +148,11 @@ func TestWritesTakeTimesInWords(t *testing.T) {
 		}
 	}
 	number := fmt.Sprintf(`{"key": {"dst_port": 22}, "value": {"until": %d}}`, seconds)
-	if answer := a.request("load?typed=1&strict=1", number); !strings.Contains(answer, "wall-clock") || strings.Contains(answer, "error") {
+	if answer := a.request("load?typed=1", number); !strings.Contains(answer, "wall-clock") || !strings.Contains(answer, "nothing was written") {
 		t.Errorf("Unix seconds in a batch: %s", answer)
+	}
+	if answer := a.request("load?typed=1&strict=0", number); !strings.Contains(answer, "wall-clock") || strings.Contains(answer, "error") {
+		t.Errorf("Unix seconds in a lenient batch: %s", answer)
 	}
 	if answer := a.request("put", number); strings.Contains(answer, "warning") {
 		t.Errorf("a number that the map holds: %s", answer)
@@ -201,10 +204,10 @@ func TestHostsMayDifferInForms(t *testing.T) {
 
 	isBigEndian := binary.NativeEndian.Uint16([]byte{0, 1}) == 1
 	for _, args := range [][]string{
-		{"put", "rules", "dst_port=22", "action=1", "--strict"}, {"put", "rules", "0x0001", "port=22", "until=now"}, {"get", "rules", "dst_port=22"},
-		{"load", "rules", writeFile(t, "dst_port=22\n", 0o600), "--value", "action=1", "--strict"}, {"delete", "rules", "dst_port=22", "--strict"},
+		{"put", "rules", "dst_port=22", "action=1"}, {"put", "rules", "0x0001", "port=22", "until=now"}, {"get", "rules", "dst_port=22"},
+		{"load", "rules", writeFile(t, "dst_port=22\n", 0o600), "--value", "action=1"}, {"delete", "rules", "dst_port=22"},
 	} {
-		if r := plain.run(args...); strings.Count(r.stderr, "byte order") != 1 && !isBigEndian {
+		if r := invoke(t, nil, append(args, "--http", plain.at)...); strings.Count(r.stderr, "byte order") != 1 && !isBigEndian {
 			t.Errorf("%q without forms: %+v", args, r)
 		}
 	}

@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"io"
 	"strings"
-	"sync/atomic"
 	"testing"
 
 	"github.com/mapgossip/mapgossip/api/fake"
+	"github.com/mapgossip/mapgossip/internal/edit"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node"
 )
@@ -58,11 +58,8 @@ func TestPutWithoutValue(t *testing.T) {
 	}
 }
 
-// doubtingNode is an agent that finds all input doubtful, and counts its writes.
-type doubtingNode struct {
-	fake.Node
-	writes *atomic.Int32
-}
+// doubtingNode is an agent that finds all input doubtful.
+type doubtingNode struct{ fake.Node }
 
 func (doubtingNode) Layouts(context.Context, string) (key, value layout.Layout, err error) {
 	return key, value, nil
@@ -72,34 +69,29 @@ func (n doubtingNode) Put(ctx context.Context, name, key, _ string) (node.WriteR
 	return n.Delete(ctx, name, key)
 }
 
-func (n doubtingNode) Delete(_ context.Context, name, _ string) (node.WriteReport, error) {
-	n.writes.Add(1)
-	return node.WriteReport{Map: name}, nil
+func (n doubtingNode) Load(ctx context.Context, name string, _ io.Reader, _ node.LoadOptions) (node.WriteReport, error) {
+	return n.Delete(ctx, name, "")
 }
 
-func (n doubtingNode) Load(_ context.Context, name string, _ io.Reader, o node.LoadOptions) (node.WriteReport, error) {
-	if o.Strict && o.DryRun {
-		return node.WriteReport{}, fmt.Errorf("--strict refuses that; %w", node.ErrInput)
+func (doubtingNode) Delete(ctx context.Context, name, _ string) (node.WriteReport, error) {
+	if !edit.IsLenient(ctx) {
+		return node.WriteReport{}, fmt.Errorf("two meanings; %w", node.ErrInput)
 	}
-	n.writes.Add(1)
-	return node.WriteReport{Map: name}, nil
+	return node.WriteReport{Map: name, Warnings: "two meanings"}, nil
 }
 
-// With --strict, put and delete write nothing that is doubtful. The variable of load does not reach them.
-func TestStrictWrites(t *testing.T) {
-	s := fake.Well()
-	s.Maps[0].KeyBytes = 4
-	for _, test := range []struct {
-		args   string
-		writes bool
-	}{
-		{"put flows 7 1", true}, {"put flows 7 1 --strict", false},
-		{"delete flows 7", true}, {"delete flows 7 --strict", false}, {"delete flows 0x07000000 --strict", true},
-	} {
-		n := doubtingNode{fake.Node{State: s}, new(atomic.Int32)}
-		r := invoke(t, []string{"MAPGOSSIP_STRICT=true"}, append(strings.Fields(test.args), "--http", agentAt(t, newMux(n)))...)
-		if wrote := n.writes.Load() > 0; wrote != test.writes || (r.code == exitOK) != wrote || !wrote && !strings.Contains(r.stderr, "--strict refuses") {
-			t.Errorf("%s: wrote %t: %+v", test.args, wrote, r)
+func TestWritesAreStrictByDefault(t *testing.T) {
+	agent := agentAt(t, newMux(doubtingNode{fake.Node{State: fake.Well()}}))
+	for _, command := range []string{"put flows 7 1", "delete flows 7", "load flows /dev/null"} {
+		for _, c := range []struct {
+			flag string
+			env  []string
+			want int
+		}{{"", nil, 1}, {"--strict", nil, 1}, {"--strict=false", nil, exitOK}, {"", []string{"MAPGOSSIP_STRICT=false"}, exitOK}} {
+			r := invoke(t, c.env, strings.Fields(command+" "+c.flag+" --http "+agent)...)
+			if r.code != c.want || strings.Count(r.stderr, "two meanings") != 1 {
+				t.Errorf("%s %s with %v: %+v", command, c.flag, c.env, r)
+			}
 		}
 	}
 }
@@ -108,7 +100,7 @@ func TestStrictWrites(t *testing.T) {
 func TestStrictWithLocalTypes(t *testing.T) {
 	var stderr strings.Builder
 	c := newCall("put", nil, io.Discard, &stderr)
-	if err := c.flags.Set("strict", "true"); err != nil {
+	if err := c.flags.Set("strict", "false"); err != nil {
 		t.Fatal(err)
 	}
 	u32 := layout.Layout{Kind: layout.Int, Bytes: 4}
@@ -116,40 +108,17 @@ func TestStrictWithLocalTypes(t *testing.T) {
 	local.about.KeyBytes = 4
 	local.about.ValueBytes = 4
 
-	key, keyErr := local.keyForAgent(t.Context(), "0x901f0000", c.warnOrRefuse)
-	value, valueErr := local.valueForAgent(t.Context(), "0x901f0000", c.warnOrRefuse)
+	key, keyErr := local.keyForAgent(t.Context(), "0x901f0000", c.refuseOrWarn)
+	value, valueErr := local.valueForAgent(t.Context(), "0x901f0000", c.refuseOrWarn)
 	if key != "0x901f0000" || value != key || strings.Count(stderr.String(), "memory order") != 2 {
 		t.Errorf("key %s (%v), value %s (%v), warnings:\n%s", key, keyErr, value, valueErr, &stderr)
 	}
 	if err := errors.Join(keyErr, valueErr); err != nil {
 		t.Error(err)
 	}
-	_, err := local.keyForAgent(t.Context(), "192.0.2.1", c.warnOrRefuse)
+	strict := newCall("put", nil, io.Discard, io.Discard)
+	_, err := local.keyForAgent(t.Context(), "192.0.2.1", strict.refuseOrWarn)
 	if !errors.Is(err, node.ErrInput) {
 		t.Errorf("an address in a plain integer: got %v, want a refusal", err)
-	}
-}
-
-// portsNode is an agent whose map has 16-bit keys and values. It warns once in each delete.
-type portsNode struct{ doubtingNode }
-
-func (portsNode) Layouts(context.Context, string) (key, value layout.Layout, err error) {
-	u16 := layout.Layout{Kind: layout.Int, Bytes: 2}
-	return u16, u16, nil
-}
-
-func (n portsNode) Delete(_ context.Context, name, _ string) (node.WriteReport, error) {
-	n.writes.Add(1)
-	return node.WriteReport{Map: name, Warnings: "the digits are read in memory order"}, nil
-}
-
-// Release 0.6.0 has printed the port 8080 as 0x901f, and scripts pass that text with --strict.
-func TestStrictDeletesHexNumber(t *testing.T) {
-	s := fake.Well()
-	s.Maps[0].KeyBytes = 2
-	n := portsNode{doubtingNode{fake.Node{State: s}, new(atomic.Int32)}}
-	r := invoke(t, nil, "delete", "flows", "0x901f", "--strict", "--http", agentAt(t, newMux(n)))
-	if r.code != exitOK || n.writes.Load() != 1 || strings.Count(r.stderr, "memory order") != 1 {
-		t.Errorf("%d writes, want one write and one warning: %+v", n.writes.Load(), r)
 	}
 }

@@ -66,9 +66,9 @@ func TestTypesOfTheUser(t *testing.T) {
 		}
 	}
 	// The agent gets the value in hex, so only the command knows which members were named.
-	for args, warns := range map[string]bool{"daddr=10.0.0.2,count=0": true, "daddr=10.0.0.2": false, "daddr=10.0.0.2,count=0 --counters": false} {
+	for args, refused := range map[string]bool{"daddr=10.0.0.2,count=0": true, "daddr=10.0.0.2": false, "daddr=10.0.0.2,count=0 --counters": false} {
 		r := invoke(t, nil, append(strings.Fields("put flows "+key+" "+args), "--http", at)...)
-		if strings.Contains(r.stderr, "warning: the number 0 for the counter value.count") != warns {
+		if strings.Contains(r.stderr, "the number 0 for the counter value.count") != refused {
 			t.Errorf("put %s: %+v", args, r)
 		}
 	}

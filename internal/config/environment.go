@@ -43,10 +43,6 @@ func (c *Source) readEnvironment() {
 		if f.Name == "wait" && slices.Contains([]string{"put", "delete", "load"}, c.flags.Name()) {
 			return
 		}
-		// Scripts set MAPGOSSIP_STRICT for 'load', and their other writes must keep working.
-		if f.Name == "strict" && c.flags.Name() != "load" {
-			return
-		}
 		c.fromEnv[f.Name] = true
 		comment := trailingComment.FindString(value)
 		isList := f.Value.Type() == "stringArray"

@@ -12,6 +12,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/keytext"
 	"github.com/mapgossip/mapgossip/internal/phrase"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
 // maxExpandedBits limits the prefixes that a load expands into single addresses, to 65,536 of them.
@@ -19,6 +20,13 @@ const maxExpandedBits = 16
 
 // minWideBits is the number of host bits from which a prefix is wide.
 const minWideBits = 5
+
+const (
+	doubtHostBits keytext.Doubt = "the prefix has host bits: write its first address or a longer prefix, and check whether the file is cut off"
+	doubtMember   keytext.Doubt = "it covers the address of a member, which a block would cut off: add --except members, or --strict=false for a list of allowed addresses"
+	warnMember    keytext.Doubt = "it covers the address of a member, which a block would cut off"
+	warnMapped    keytext.Doubt = "this IPv4 address is stored as an IPv6 address, which no IPv4 packet has: unless the program maps its addresses, write it to the map for IPv4, too"
+)
 
 var errExpanded = fmt.Errorf("each key that a prefix stands for counts as a line, and %w", ErrTooLarge)
 
@@ -90,17 +98,19 @@ func (f *Format) memberPrefixes() (prefixes []netip.Prefix) {
 	return prefixes
 }
 
-// membersIn names the members whose addresses a prefix covers.
-func (f *Format) membersIn(p netip.Prefix) string {
-	var names []string
-	var seen []netip.Addr
-	for _, m := range f.Members {
-		if (p.Contains(m.Addr) || p.Contains(netip.AddrFrom16(m.Addr.As16()))) && !slices.Contains(seen, m.Addr) {
-			names = append(names, cmp.Or(m.Name, "a former member")+" at "+m.Addr.String())
-			seen = append(seen, m.Addr)
+// covering returns the subject of a doubt about a prefix, with the members whose addresses it covers.
+func (f *Format) covering(p netip.Prefix) func() string {
+	return func() string {
+		var names []string
+		var seen []netip.Addr
+		for _, m := range f.Members {
+			if (p.Contains(m.Addr) || p.Contains(netip.AddrFrom16(m.Addr.As16()))) && !slices.Contains(seen, m.Addr) {
+				names = append(names, cmp.Or(m.Name, "a former member")+" at "+m.Addr.String())
+				seen = append(seen, m.Addr)
+			}
 		}
+		return fmt.Sprintf("key %s, with %s", p, phrase.Some(names))
 	}
-	return phrase.Some(names)
 }
 
 // exceptions parses Options.Except.
@@ -124,7 +134,7 @@ func (f *Format) exceptions(text string) (prefixSet, error) {
 }
 
 // addPrefix adds an address or a prefix, and leaves out the addresses of --except. text is the
-// input, for warnings.
+// input, for doubts.
 func (l *list) addPrefix(text string, prefix netip.Prefix, value []byte, line int) error {
 	f := l.format
 	masked := prefix.Masked()
@@ -132,9 +142,12 @@ func (l *list) addPrefix(text string, prefix netip.Prefix, value []byte, line in
 		return fmt.Errorf("only an LPM trie holds a prefix of more than %d addresses, and this map is of type %s: use a list of single addresses", 1<<maxExpandedBits, f.Shape.Type)
 	}
 	if masked != prefix {
-		l.doubts.add(doubtHostBits, line, func() string { return fmt.Sprintf("key %q, taken as %s", keytext.Shorten(text), masked) })
+		l.doubts.add(doubtHostBits, line, func() string { return fmt.Sprintf("key %q, which is %s", keytext.Shorten(text), masked) })
 	}
-	l.doubts.add(f.Declared.OfAddress(&f.Key), line, func() string { return quoted("key", text)() })
+	l.doubts.add(f.Declared.OfAddress(&f.Key), line, func() string { return keytext.Name("key", text, nil, &f.Key) })
+	if f.HasIPv4Map && masked.Addr().Is4In6() && value != nil && !l.wasRead() {
+		l.warnings.add(warnMapped, line, quoted("key", text))
+	}
 	if _, overlaps := l.except.overlap(masked); !overlaps {
 		return l.addPart(masked, value, line)
 	}
@@ -164,14 +177,18 @@ func (l *list) addCut(p netip.Prefix, value []byte, line int) error {
 // in the prefix.
 func (l *list) addPart(p netip.Prefix, value []byte, line int) error {
 	f := l.format
-	if _, covers := l.members.overlap(p); covers && value != nil {
-		l.doubts.add(doubtMember, line, func() string { return fmt.Sprintf("key %s, with %s", p, f.membersIn(p)) })
-	}
-	l.realKeys++
+	_, coversMember := l.members.overlap(p)
 	l.spellings.addresses = true
 	if f.Shape.Type == mapwatch.TypeLPMTrie || p.IsSingleIP() {
 		l.hostKey = f.Declared.AppendPrefix(l.hostKey[:0], p, &f.Shape)
-		return l.addHost(l.hostKey, value, line)
+		err := l.addHost(l.hostKey, value, line)
+		if err == nil && coversMember && value != nil {
+			l.noteMember(p, line)
+		}
+		return err
+	}
+	if coversMember {
+		l.doubts.add(doubtMember, line, f.covering(p))
 	}
 	hostBits := p.Addr().BitLen() - p.Bits()
 	repeated := false
@@ -191,6 +208,24 @@ func (l *list) addPart(p netip.Prefix, value []byte, line int) error {
 		}
 	}
 	return nil
+}
+
+// noteMember records that the key that was added last covers the address of a member. In a single put,
+// that may be an allow rule. A list is doubtful, unless it is a dump or the map has that rule already.
+func (l *list) noteMember(p netip.Prefix, line int) {
+	if l.isPut {
+		l.warnings.add(warnMember, line, l.format.covering(p))
+		return
+	}
+	if l.wasRead() {
+		return
+	}
+	i := l.last
+	l.questions = append(l.questions, func(it Iteration) {
+		if it.State.PreviewEdit(l.key(i), l.content(i)) != reconcile.EffectRenewed {
+			l.doubts.add(doubtMember, line, l.format.covering(p))
+		}
+	})
 }
 
 // expand counts further keys of one line against the limit of lines, before they are made.

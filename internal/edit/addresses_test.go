@@ -37,16 +37,18 @@ func TestCutCoversAllButTheExceptions(t *testing.T) {
 func TestDoubtsAndExceptions(t *testing.T) {
 	members := *trie
 	members.Members = []Member{{"lb-2", netip.MustParseAddr("192.0.2.2")}}
+	singles := *hash4
+	singles.Members = members.Members
 	integer := formatOf(mapwatch.TypeHash, 4, layout.Layout{Kind: layout.Int, Bytes: 4})
 	for _, c := range []struct {
 		format             *Format
 		file, except, want string
 	}{
-		{trie, "10.0.0.0/8\n198.51.100.0/2\n10.0.0.1/8", "", `line 2: key "198.51.100.0/2", taken as 192.0.0.0/2 (and 1 more case): the prefix has host bits`},
+		{trie, "10.0.0.0/8\n198.51.100.0/2\n10.0.0.1/8", "", `line 2: key "198.51.100.0/2", which is 192.0.0.0/2 (and 1 more case): the prefix has host bits`},
 		{trie, "192.0.2.0;24", "", "line 1: the line \"192.0.2.0;24\": the text after"},
-		{&members, "\n192.0.2.0/30", "", "line 2: key 192.0.2.0/30, with lb-2 at 192.0.2.2: it covers"},
+		{&singles, "\n192.0.2.0/30", "", "line 2: key 192.0.2.0/30, with lb-2 at 192.0.2.2: it covers"},
 		{integer, "192.0.2.1", "", "byte order"},
-		{hash4, "10000000", "", "read as hex"},
+		{hash4, "10000000", "", "can be a number"},
 		{ports, "22", "members", "no IP addresses"},
 		{trie, "192.0.2.1", "10.0.0.5/2", "has host bits"},
 		{trie, "192.0.2.1", "member", "want an address"},

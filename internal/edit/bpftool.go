@@ -12,8 +12,8 @@ import (
 	"github.com/mapgossip/mapgossip/internal/option"
 )
 
-const doubtCPUs keytext.Doubt = "its CPUs have different values, and all CPUs get the most frequent one: " +
-	"declare the fields that differ as count or local, or use 'mapgossip dump -o json'"
+const doubtCPUs keytext.Doubt = "its CPUs have different values: declare the fields that differ as count or local, " +
+	"or add --strict=false to give all CPUs the most frequent value"
 
 // bpftoolAbsent is the error that bpftool prints for an element that was deleted during the dump.
 const bpftoolAbsent = "No such file or directory"

@@ -18,11 +18,8 @@ import (
 // struct has changed.
 
 const (
-	doubtGone     keytext.Doubt = "the map's type lacks it, so it is left out: if it was renamed, rename it in the dump, too"
-	doubtRenamed  keytext.Doubt = "the map's type lacks it, and its bytes are loaded in the same place: check what they mean there"
-	doubtHexWins  keytext.Doubt = "the text contradicts the hex, and the hex is loaded: to change an entry, edit both, or use 'mapgossip put'"
-	doubtTextWins keytext.Doubt = "the text does not match the hex in the map's layout, and the text is loaded: check whether the dump was edited"
-	doubtShared   keytext.Doubt = "it contradicts shared_key or shared_value, which are loaded: use 'mapgossip put' to change an entry"
+	doubtHexWins keytext.Doubt = "the text contradicts the hex: edit both or remove the text, or edit the output of 'dump -o typed' instead"
+	doubtShared  keytext.Doubt = "it contradicts shared_key or shared_value: undo the edit, and edit the output of 'dump -o typed' instead"
 )
 
 // dumpedPart is a key or a value of a dump. Now is nil if the part fits the map in no way.
@@ -59,39 +56,31 @@ func (l *list) readPart(what, digits, text string, size int, by *layout.Layout, 
 		return p, nil
 	}
 	c, err := layout.Convert(*by, text)
-	warn := func(d keytext.Doubt) {
-		l.doubts.add(d, line, func() string {
-			if err != nil {
-				return fmt.Sprintf("%s (%v)", quoted(what+"_text", text)(), err)
-			}
-			return quoted(what+"_text", text)()
-		})
-	}
-	warnGone := func(d keytext.Doubt) {
-		for _, name := range c.Gone {
-			l.warnOfMember(d, what+"."+name, line)
-		}
-	}
 	reshaped := saved || !fits || !layout.SameMembers(text, printed)
+	isResized := len(c.Places) >= 2 && isRearranged(c.Bytes, p.Host)
+	isRenumbered := fits && differsInEnums(&c, p.Host)
 	switch {
 	case fits && err == nil && bytes.Equal(c.Bytes, p.Host):
 		p.Places = c.Places
 		p.byName = reshaped
 		return p, nil
-	case fits && agrees(&c, p.Host) && err == nil && len(c.Gone) > 0:
-		warnGone(doubtRenamed)
+	case fits && agrees(&c, p.Host) && err == nil && len(c.Gone) > 0: // A member was renamed.
 		return p, nil
-	case fits && agrees(&c, p.Host) && !saved, !reshaped && (err != nil || len(c.Places) < 2 || !isRearranged(c.Bytes, p.Host)):
-		warn(doubtHexWins)
+	case fits && agrees(&c, p.Host) && !saved, !reshaped && (err != nil || !isResized && !isRenumbered):
+		l.doubts.add(doubtHexWins, line, func() string {
+			if err != nil {
+				return fmt.Sprintf("%s (%v)", quoted(what+"_text", text)(), err)
+			}
+			return quoted(what+"_text", text)()
+		})
 		return p, nil
 	case err != nil:
 		return p, fmt.Errorf("the %s is of another layout, and does not fit the map's type (%w): correct %[1]s_text in the dump, or remove the entry", what, err)
 	case len(c.Places) == 0:
 		return p, fmt.Errorf("the %s %s has no member of the map's type: check that the dump is of this map", what, keytext.Shorten(text))
-	case len(c.Gone) > 0:
-		warnGone(doubtGone)
-	case !reshaped, !c.Renumbered && !isRearranged(c.Bytes, p.Host):
-		warn(doubtTextWins)
+	}
+	for _, name := range c.Gone {
+		l.noteLeftOut(what + "." + name)
 	}
 	p.Now = c.Bytes
 	p.Places = c.Places
@@ -100,20 +89,13 @@ func (l *list) readPart(what, digits, text string, size int, by *layout.Layout, 
 	return p, nil
 }
 
-// maxGone limits the members that the warnings name, because a file may have any number of names.
-const maxGone = 32
+// maxLeftOut limits the members that the report names, because a file may have any number of names.
+const maxLeftOut = 32
 
-// warnOfMember records a warning that names a member, once for each member.
-func (l *list) warnOfMember(d keytext.Doubt, name string, line int) {
-	subject := "the member " + keytext.Shorten(withoutIndexes(name))
-	i := slices.IndexFunc(l.doubts, func(c doubtCase) bool { return c.doubt == d && c.subject == subject })
-	switch {
-	case i >= 0:
-		l.doubts[i].more++
-	case len(l.doubts) < maxGone:
-		l.doubts = append(l.doubts, doubtCase{doubt: d, subject: subject, line: line})
-	default:
-		l.doubts.add(d, line, func() string { return subject })
+func (l *list) noteLeftOut(member string) {
+	member = keytext.Shorten(withoutIndexes(member))
+	if len(l.leftOut) < maxLeftOut && !slices.Contains(l.leftOut, member) {
+		l.leftOut = append(l.leftOut, member)
 	}
 }
 
@@ -136,6 +118,15 @@ func agrees(c *layout.Conversion, b []byte) bool {
 		}
 	}
 	return true
+}
+
+// differsInEnums reports whether a text agrees with b in all but the numbers of its enums.
+func differsInEnums(c *layout.Conversion, b []byte) bool {
+	others := slices.Clone(c.Bytes)
+	for _, enum := range c.Enums {
+		copy(others[enum.At:][:enum.Bytes], b[enum.At:])
+	}
+	return bytes.Equal(others, b)
 }
 
 // isRearranged reports whether a and b have the same bytes in any order, apart from those with which a

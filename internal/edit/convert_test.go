@@ -40,16 +40,16 @@ func TestValueOfAnotherLayout(t *testing.T) {
 		{"reordered", "id:2 action:2", text, "0700=2c010100", ""},
 		{"new member in front", "flags:1 action:1 id:2", text, "0700=00012c01", ""},
 		{"new member in spare bytes", "action:1 flags:1 id:2", text, "0700=01002c01", ""},
-		{"gone", "id:2", text, "0700=2c01", "line 1: the member value.action: the map's type lacks it, so it is left out"},
+		{"gone", "id:2", text, "0700=2c01", "without value.action"},
 		{"gone, with the same size", "id:2 flags:2", text, "0700=2c010000", "value.action"},
-		{"renamed", "action:2 rule:2", text, "0700=01002c01", "the member value.id: the map's type lacks it, and its bytes are loaded"},
+		{"renamed", "action:2 rule:2", text, "0700=01002c01", ""},
 		{"too narrow", "action:2 id:1", text, `id: "300" is not within 0 and 255`, ""},
 		{"too narrow, with the same size", "id:1 flags:1 action:2", text, `id: "300" is not within 0 and 255`, ""},
 		{"another map", "x:8", text, "has no member of the map's type", ""},
 		{"no text", "action:2 id:4", "", "only if the dump has key_text and value_text", ""},
-		{"edited text", "action:2 id:2", "{action: 2, id: 300}", "0700=01002c01", "the text contradicts the hex, and the hex is loaded"},
-		{"damaged text", "action:2 id:2", "{action", "0700=01002c01", "the hex is loaded"},
-		{"edited and grown", "action:2 id:4", "{action: 2, id: 300}", "0700=02002c010000", "the text is loaded"},
+		{"edited text", "action:2 id:2", "{action: 2, id: 300}", "0700=01002c01", "the text contradicts the hex"},
+		{"damaged text", "action:2 id:2", "{action", "0700=01002c01", "the text contradicts the hex"},
+		{"edited and grown", "action:2 id:4", "{action: 2, id: 300}", "0700=02002c010000", ""},
 	} {
 		entries, warning, _ := strings.Cut(parsed(t, typedFormat(u16, structOf(c.members)), dumpLine("0700", "7", digits, c.text), ""), "\n")
 		if !strings.Contains(entries, c.want) || !strings.Contains(warning, c.warning) || c.warning == "" && warning != "" {
@@ -57,8 +57,19 @@ func TestValueOfAnotherLayout(t *testing.T) {
 		}
 	}
 	got := parsed(t, typedFormat(u16, structOf("a:2 b:1")), dumpLine("0700", "7", "010200", "{a: 1, b: 2}"), "")
-	if !strings.HasPrefix(got, "0700=010002") || !strings.Contains(got, "the text is loaded") {
+	if got != "0700=010002 0 skipped" {
 		t.Errorf("members that have traded their sizes: %s", got)
+	}
+}
+
+func TestDumpFollowsNamesOfEnums(t *testing.T) {
+	value := structOf("action:1 id:1")
+	value.Fields[0].Layout = layout.Layout{Kind: layout.Enum, Bytes: 1, Names: []layout.Name{{Name: "LOG", Value: 1}, {Name: "DROP", Value: 2}}}
+	if got := parsed(t, typedFormat(u16, value), dumpLine("0700", "7", "0109", "{action: DROP, id: 9}"), ""); got != "0700=0209 0 skipped" {
+		t.Errorf("after a renumbering: %s", got)
+	}
+	if got := parsed(t, typedFormat(u16, value), dumpLine("0700", "7", "0108", "{action: DROP, id: 9}"), ""); !strings.Contains(got, "contradicts") {
+		t.Errorf("after an edit: %s", got)
 	}
 }
 
@@ -75,12 +86,12 @@ func TestKeyOfAnotherLayout(t *testing.T) {
 	}{
 		{typedFormat(structOf("b:2 zone:1 a:1"), value), two, "02000001=09 03000001=08 0 skipped$"},
 		{typedFormat(structOf("b:1 a:1"), value), two, "0201=09 0301=08 0 skipped$"},
-		{typedFormat(structOf("b:1"), value), two, "02=09 03=08 0 skipped\nline 1: the member key.a (and 1 more case)"},
+		{typedFormat(structOf("b:1"), value), two, "02=09 03=08 0 skipped\nwithout key.a$"},
 		{typedFormat(structOf("a:1"), value), two, "it equals an earlier key"},
 		{wide, dumpLine("bb01", "443", "09", "{v: 9}"), "bb010000=09 0 skipped$"},
 		{&declared, withKeyAs(dumpLine("01bb", "443", "09", "{v: 9}"), "443"), "01bb0000=09 0 skipped$"},
 		{&declared, withKeyAs(dumpLine("01bb0000", "443", "09", "{v: 9}"), "443"), "01bb0000=09 0 skipped$"},
-		{&declared, withKeyAs(dumpLine("01bb0000", "80", "09", "{v: 9}"), "443"), "the hex is loaded"},
+		{&declared, withKeyAs(dumpLine("01bb0000", "80", "09", "{v: 9}"), "443"), "the text contradicts the hex"},
 		{wide, withKeyAs(dumpLine("01bb0000", "443", "09", "{v: 9}"), "443"), "01bb0000=09 0 skipped$"},
 	} {
 		if got := parsed(t, c.format, c.file, "") + "$"; !strings.Contains(got, c.want) {
@@ -89,8 +100,8 @@ func TestKeyOfAnotherLayout(t *testing.T) {
 	}
 }
 
-// FuzzDumpTexts checks that an entry whose bytes fit the map is loaded as these bytes, unless a warning
-// says otherwise or its text has other members than the map's type.
+// FuzzDumpTexts checks that an entry whose bytes fit the map is loaded as these bytes, unless its
+// text has other members than the map's type, or the same bytes in other places.
 func FuzzDumpTexts(f *testing.F) {
 	for _, text := range []string{"{a: 1, b: 2}", "{b: 2, a: 1}", "{a: 2, b: 1}", "{c: 1}", "7", "{a: [1]}"} {
 		f.Add([]byte{1, 2, 0}, text)
@@ -102,7 +113,7 @@ func FuzzDumpTexts(f *testing.F) {
 		if len(value) != 3 || !layout.SameMembers(text, "{a: 0, b: 0}") {
 			return
 		}
-		if err != nil || len(l.doubts) == 0 && string(l.valueAt(0)) != string(value) {
+		if err != nil || string(l.valueAt(0)) != string(value) && !isRearranged(l.valueAt(0), value) {
 			t.Fatalf("%x with the text %q is loaded as %x, %v", value, text, l.values, err)
 		}
 	})

@@ -1,12 +1,12 @@
 package edit
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/binary"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/mapgossip/mapgossip/internal/keytext"
 	"github.com/mapgossip/mapgossip/internal/schema"
@@ -18,10 +18,9 @@ import (
 // them alone unless it has Options.Counters. In an array, an element whose only nonzero bytes are
 // counters has sums but no live entry.
 
-// These warnings name a number that a write ignores. They pass --strict.
 const (
-	ignoredCounter keytext.Doubt = "a write ignores count fields: add --counters to set them"
-	ignoredWindow  keytext.Doubt = "a write ignores 'count since' fields, because each host's program starts its own windows"
+	doubtCounter keytext.Doubt = "a write leaves count fields alone: add --counters to set them, or give only the other members"
+	doubtWindow  keytext.Doubt = "'count since' fields cannot be set, because each host's program starts its own windows: give only the other members"
 )
 
 // counters returns the places of the map's count fields.
@@ -60,44 +59,46 @@ func (m *Map) checkCounters() error {
 	return nil
 }
 
-// noteIgnored records a warning if the write ignores a nonzero counter of a value. Omitted fields are
-// zero, too, so a zero counts only in a value of all zeros, which is what people type for a reset,
-// unless its text has named only other members.
-func (l *list) noteIgnored(value []byte, line int) {
-	if l.setsCounters || len(value) == 0 || len(l.counters) == 0 {
+// noteCounters checks the counters in the value that was added last, which the write leaves alone.
+// Each number that the input gives must equal its sum, as a zero does for a new key.
+func (l *list) noteCounters(value []byte, line int) {
+	if l.setsCounters || len(value) == 0 || len(l.counters) == 0 || l.wasRead() {
 		return
 	}
-	i := noticedCounter(l.counters, value)
-	if i < 0 || (l.omitsCounters && l.counters[i].Load(value) == 0) {
-		return
+	// Hex has a zero for each counter that it omits. But a value of all zeros is how people type a reset.
+	isReset := l.given == nil && len(bytes.TrimLeft(value, "\x00")) == 0
+	key := l.last
+	for i, c := range l.counters {
+		number := c.Load(value)
+		isNamed := l.given != nil && c.Load(l.given) != 0
+		if number == 0 && !isNamed && !isReset {
+			continue
+		}
+		l.questions = append(l.questions, func(it Iteration) {
+			if number != l.sumOf(i, it.Counts.Sum(l.key(key))) {
+				l.doubts.add(whyIgnored(l.format.hasWindows()), line, func() string { return counterSubject(c, number, &l.format.Value) })
+			}
+		})
 	}
-	l.warnOfCounter(l.counters[i], value, line)
 }
 
-// noticedCounter returns the index of the counter that noteIgnored warns of, or -1.
-func noticedCounter(counters []schema.Counter, value []byte) int {
-	if !slices.ContainsFunc(value, func(b byte) bool { return b != 0 }) {
-		return 0
-	}
-	return slices.IndexFunc(counters, func(c schema.Counter) bool { return c.Load(value) != 0 })
-}
-
-// noteNamed records a warning if a text sets a counter to zero beside other members, which
-// noteIgnored cannot see, and tells noteIgnored if the text omits all counters. value is the parsed
-// text.
-func (l *list) noteNamed(text string, value []byte) {
+// noteMembers records which members the text of a value names, or the JSON from which the text comes.
+func (l *list) noteMembers(text string, value []byte) {
 	if l.setsCounters || len(l.counters) == 0 {
 		return
 	}
-	first, byName := firstNamed(l.counters, text, value, &l.format.Value)
-	l.omitsCounters = byName && first < 0
-	if first >= 0 && noticedCounter(l.counters, value) < 0 {
-		l.warnOfCounter(l.counters[first], value, 0)
+	if l.source != nil && bytes.HasPrefix(l.source.Value, []byte("{")) {
+		l.given = keytext.Given(string(l.source.Value), &l.format.Value)
+		return
 	}
+	l.given = keytext.Given(text, &l.format.Value)
+	// A script must not pass while its keys are new, and fail once they have counted.
+	subject, doubt := namedCounter(l.counters, l.format.hasWindows(), text, value, &l.format.Value)
+	l.doubts.add(doubt, 0, func() string { return subject })
 }
 
-// NamedCounter is noteNamed for a command that sends a value in hex, because the agent lacks its
-// type. fields is that of the map's status. The Doubt is empty if there is nothing to warn of.
+// NamedCounter returns the doubt about a text that names a counter, or "". It is for a command that
+// sends a value in hex, because the agent lacks its type. fields is that of the map's status.
 func NamedCounter(fields, text string, value []byte, by *layout.Layout) (subject string, _ keytext.Doubt) {
 	var counters []schema.Counter
 	windows := false
@@ -107,39 +108,37 @@ func NamedCounter(fields, text string, value []byte, by *layout.Layout) (subject
 			windows = windows || c.Since
 		}
 	}
-	i, _ := firstNamed(counters, text, value, by)
-	if i < 0 || noticedCounter(counters, value) >= 0 {
-		return "", ""
-	}
-	return counterSubject(counters[i], value, by), whyIgnored(windows)
+	return namedCounter(counters, windows, text, value, by)
 }
 
-// firstNamed returns the index of the first counter that a text names, or -1. byName is false for a
-// text that names no members, such as hex.
-func firstNamed(counters []schema.Counter, text string, value []byte, by *layout.Layout) (index int, byName bool) {
-	if !strings.ContainsAny(text, "={[") {
-		return -1, false
-	}
+func namedCounter(counters []schema.Counter, windows bool, text string, value []byte, by *layout.Layout) (subject string, _ keytext.Doubt) {
 	given := keytext.Given(text, by)
-	if len(given) != len(value) {
-		return -1, false
+	for _, c := range counters {
+		if given != nil && c.Load(given) != 0 {
+			return counterSubject(c, c.Load(value), by), whyIgnored(windows)
+		}
 	}
-	return slices.IndexFunc(counters, func(c schema.Counter) bool { return c.Load(given) != 0 }), true
-}
-
-func (l *list) warnOfCounter(c schema.Counter, value []byte, line int) {
-	l.doubts.add(whyIgnored(l.format.hasWindows()), line, func() string { return counterSubject(c, value, &l.format.Value) })
+	return "", ""
 }
 
 func whyIgnored(hasWindows bool) keytext.Doubt {
 	if hasWindows {
-		return ignoredWindow
+		return doubtWindow
 	}
-	return ignoredCounter
+	return doubtCounter
 }
 
-func counterSubject(c schema.Counter, value []byte, by *layout.Layout) string {
-	return fmt.Sprintf("the number %d for the counter %s", c.Load(value), memberName(c.At, c.Bytes, by))
+func counterSubject(c schema.Counter, number uint64, by *layout.Layout) string {
+	return fmt.Sprintf("the number %d for the counter %s", number, memberName(c.At, c.Bytes, by))
+}
+
+// sumOf returns the sum of one counter as its field holds it. A nil sum stands for zeros.
+func (l *list) sumOf(counter int, sum []uint64) uint64 {
+	if sum == nil {
+		return 0
+	}
+	unused := 64 - 8*l.counters[counter].Bytes // A counter of 4 bytes wraps.
+	return sum[counter] << unused >> unused
 }
 
 // addCounters adds the counters of another CPU's value to those of sum.
@@ -165,16 +164,13 @@ func (l *list) numbers(value []byte) []uint64 {
 }
 
 // effectOnElement returns the effect of a write on the whole element. onEntry is its effect on the
-// other fields, and the write replaces sum by numbers. A nil sum stands for zeros.
+// other fields, and the write replaces sum by numbers.
 func (l *list) effectOnElement(onEntry reconcile.Effect, sum, numbers []uint64) reconcile.Effect {
 	had := false
 	has := false
 	differs := false
-	for i, c := range l.counters {
-		var was uint64
-		if sum != nil {
-			was = sum[i] << (64 - 8*c.Bytes) >> (64 - 8*c.Bytes) // A counter of 4 bytes wraps.
-		}
+	for i := range l.counters {
+		was := l.sumOf(i, sum)
 		had = had || was != 0
 		has = has || numbers[i] != 0
 		differs = differs || was != numbers[i]

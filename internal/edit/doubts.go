@@ -1,6 +1,7 @@
 package edit
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -9,20 +10,19 @@ import (
 	"github.com/mapgossip/mapgossip/internal/phrase"
 )
 
-// These are the warnings about ambiguous input, which is accepted for compatibility. Package
-// keytext has the warnings about single keys.
-const (
-	doubtHostBits keytext.Doubt = "the prefix has host bits, which are cleared: check its length, and whether the file is cut off"
-	doubtMember   keytext.Doubt = "it covers the address of a member, which a block would cut off: use 'load --except members'"
-	doubtColumn   keytext.Doubt = "the text after ; or # is ignored as a comment, but looks like a further column: use 'load --column', or put a blank before a comment"
-	doubtReplace  keytext.Doubt = "check whether the file is complete"
-)
+// Input with two likely meanings is doubtful. A write refuses it, and says how to write each meaning.
+// A lenient write takes the input literally, and returns the same text as a warning. Package keytext
+// has the doubts about single keys and values.
 
-// linesAsKeys is the subject of the warning about a tool's output, whose text names the tool.
-const linesAsKeys = "each line is taken for a key"
+type lenientKey struct{}
 
-// doubts collects warnings about ambiguous input. It keeps the first case of each kind, and counts
-// the rest.
+// Lenient returns a context in which writes take doubtful input literally.
+func Lenient(ctx context.Context) context.Context { return context.WithValue(ctx, lenientKey{}, true) }
+
+// IsLenient reports whether ctx comes from Lenient.
+func IsLenient(ctx context.Context) bool { return ctx.Value(lenientKey{}) != nil }
+
+// doubts keeps the first case of each kind of doubt, and counts the rest.
 type doubts []doubtCase
 
 type doubtCase struct {
@@ -32,7 +32,7 @@ type doubtCase struct {
 	more    int
 }
 
-// add records a warning, unless d is empty. subject is called only for the first case of a kind.
+// add records a case, unless d is empty. subject is called only for the first case of a kind.
 func (ds *doubts) add(d keytext.Doubt, line int, subject func() string) {
 	if d == "" {
 		return
@@ -44,27 +44,6 @@ func (ds *doubts) add(d keytext.Doubt, line int, subject func() string) {
 	*ds = append(*ds, doubtCase{doubt: d, subject: subject(), line: line})
 }
 
-// refusedByStrict reports whether --strict refuses a file with this warning. The list is closed,
-// because scripts depend on what release 0.7.0 has accepted: a new warning only warns. For the same
-// reason, input that has passed must not get a warning of this list.
-func (c doubtCase) refusedByStrict() bool {
-	switch c.doubt {
-	case doubtHostBits, doubtMember, doubtColumn, doubtReplace, doubtMixed, doubtCPUs, doubtPermanent,
-		doubtExpires, doubtGone, doubtRenamed, doubtHexWins, doubtTextWins, doubtShared, doubtUntyped:
-		return true
-	}
-	return c.doubt.RefusedByStrict() || c.subject == linesAsKeys
-}
-
-// strictFault returns why --strict refuses the input, or nil if all warnings pass.
-func (ds doubts) strictFault() error {
-	i := slices.IndexFunc(ds, doubtCase.refusedByStrict)
-	if i < 0 {
-		return nil
-	}
-	return fmt.Errorf("%w; --strict refuses that", ds[i].err())
-}
-
 func (c doubtCase) err() error {
 	more := ""
 	if c.more > 0 {
@@ -73,13 +52,29 @@ func (c doubtCase) err() error {
 	return atLine(c.line, fmt.Errorf("%s%s: %s", c.subject, more, c.doubt))
 }
 
-// String returns one line for each kind of warning.
+// String returns one line for each kind of doubt.
 func (ds doubts) String() string {
 	var lines []string
 	for _, c := range ds {
 		lines = append(lines, c.err().Error())
 	}
 	return strings.Join(lines, "\n")
+}
+
+// A question is a doubt that the map's content may settle. It runs on the event loop, and adds the
+// doubt unless the map already holds what the input says.
+type question func(Iteration)
+
+// judge returns the refusal of a list that has doubtful input, unless ctx is lenient.
+func (m *Map) judge(ctx context.Context, l *list) error {
+	reader := writer{Map: m, list: l}
+	if err := reader.each(ctx, len(l.questions), func(it Iteration, i int) { l.questions[i](it) }); err != nil {
+		return err
+	}
+	if len(l.doubts) == 0 || IsLenient(ctx) {
+		return nil
+	}
+	return m.badInput(l.doubts[0].err())
 }
 
 func quoted(what, text string) func() string {

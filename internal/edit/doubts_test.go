@@ -1,32 +1,35 @@
 package edit
 
 import (
+	"bytes"
+	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
-	"os"
+	"maps"
+	"slices"
 	"strings"
 	"testing"
+
+	"pgregory.net/rapid"
 
 	"github.com/mapgossip/mapgossip/internal/keytext"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// strictRefusal returns why a load with --strict refuses a file, or nil if the load goes on to write.
-func strictRefusal(t *testing.T, f *Format, file, value string) error {
+// refusalOf returns why a load refuses a file, or nil if the load goes on to write.
+func refusalOf(ctx context.Context, f *Format, file, value string) error {
 	accepted := errors.New("the load has reached the event loop")
 	m := Map{Format: *f, DeletesCount: true, Call: func(context.Context, func(Iteration)) error { return accepted }}
-	_, err := m.Load(t.Context(), strings.NewReader(file), Options{Value: value, Strict: true})
+	_, err := m.Load(ctx, strings.NewReader(file), Options{Value: value})
 	if errors.Is(err, accepted) {
 		return nil
 	}
 	return err
 }
 
-// strictFormats returns the maps that testdata/strict-0.7.0.json names. Each map's value has the
-// type of its key.
-func strictFormats() map[string]*Format {
+// doubtFormats returns maps with many kinds of keys. Each map's value has the type of its key.
+func doubtFormats() map[string]*Format {
 	u32 := layout.Layout{Kind: layout.Int, Bytes: 4}
 	be16 := layout.Layout{Kind: layout.Int, Type: "__be16", Bytes: 2, Reversed: true}
 	typed := func(key layout.Layout) *Format { return formatOf(mapwatch.TypeHash, key.Bytes, key) }
@@ -36,7 +39,7 @@ func strictFormats() map[string]*Format {
 	}
 	formats := make(map[string]*Format)
 	for name, of := range map[string]*Format{
-		"trie": trie, "4 bytes": hash4, "16 bytes": hash6, "array": array,
+		"trie": trie, "2 bytes": formatOf(mapwatch.TypeHash, 2, layout.Layout{}), "4 bytes": hash4, "16 bytes": hash6, "array": array,
 		"u16": ports, "be16": typed(be16), "u32": typed(u32), "u64": typed(layout.Layout{Kind: layout.Int, Bytes: 8}),
 		"pair": pairs, "flow": flow(u16), "flow with be16": flow(be16),
 		"string":   typed(layout.Layout{Kind: layout.Array, Bytes: 16, Count: 16, Element: &layout.Layout{Kind: layout.Char, Bytes: 1}}),
@@ -53,77 +56,75 @@ func strictFormats() map[string]*Format {
 
 func zeroValue(f *Format) string { return "0x" + strings.Repeat("00", f.Shape.ValueBytes) }
 
-// TestStrictAcceptsWhatWasReleased loads lists, dumps and values that release 0.7.0 has accepted
-// under --strict. If the test fails, give the new case a warning of its own, which --strict lets
-// pass. Never remove a text from the file.
-func TestStrictAcceptsWhatWasReleased(t *testing.T) {
-	text, err := os.ReadFile("testdata/strict-0.7.0.json")
-	if err != nil {
-		t.Fatal(err)
-	}
-	var accepted map[string]struct{ Files, Values, Dumps []string }
-	if err := json.Unmarshal(text, &accepted); err != nil {
-		t.Fatal(err)
-	}
-	for name, f := range strictFormats() {
-		files := accepted[name].Files
-		if len(files) == 0 {
-			t.Fatalf("no file is recorded for the map %q", name)
-		}
-		for _, file := range files {
-			if err := strictRefusal(t, f, file, zeroValue(f)); err != nil {
-				t.Errorf("%s, file %q: %v", name, file, err)
-			}
-		}
-		for _, dump := range accepted[name].Dumps {
-			if err := strictRefusal(t, f, dump, ""); err != nil {
-				t.Errorf("%s, dump %s: %v", name, dump, err)
-			}
-		}
-		for _, value := range accepted[name].Values {
-			if err := strictRefusal(t, f, files[0], value); err != nil {
-				t.Errorf("%s, value %q: %v", name, value, err)
-			}
-		}
-	}
-}
-
-// Release 0.6.0 has printed the port 8080 as 0x901f, and has accepted that text under --strict.
-func TestStrictAcceptsHexNumbers(t *testing.T) {
-	f := strictFormats()["u16"]
-	for file, value := range map[string]string{"22\n443\n0x901f\n": "1", "22\n": "0x901f"} {
-		if err := strictRefusal(t, f, file, value); err != nil {
-			t.Errorf("%q with the value %s: %v", file, value, err)
-		}
-		if got := parsed(t, f, file, value); !strings.Contains(got, "901f") || !strings.Contains(got, "in memory order") {
-			t.Errorf("%q with the value %s lacks the bytes or the warning: %s", file, value, got)
-		}
-	}
-}
-
-func TestStrictRefusals(t *testing.T) {
-	for _, c := range []struct{ format, file, want string }{
-		{"trie", "198.51.100.0/2", "host bits"},
-		{"trie", "192.0.2.0;24", "further column"},
-		{"u32", "192.0.2.1", "network byte order"},
-		{"4 bytes", "10000000", "read as hex"},
-		{"4 bytes", "7", "no types"},
-		{"u16", "1f90\n8080", "other keys of the list are hex"},
-		{"string", "<html>", "each line is taken for a key"},
-		{"u16", "0x901f\n22;tcp", "further column"}, // A warning that passes hides no refusal.
+// TestDoubtfulInputIsRefused checks each refusal's advice, too: the input in its other spellings is plain.
+func TestDoubtfulInputIsRefused(t *testing.T) {
+	for _, c := range []struct {
+		format, file, value, want string
+		plain                     []string
+	}{
+		{"trie", "198.51.100.0/2", "", "host bits", []string{"192.0.0.0/2"}},
+		{"trie", "192.0.2.0;24", "", "further column", []string{"192.0.2.0 ;24"}},
+		{"u32", "192.0.2.1", "", "in network order c0:00:02:01, in host order 'ntohl(192.0.2.1)'", []string{"c0:00:02:01", "ntohl(192.0.2.1)"}},
+		{"u32", "0x00000001", "", "the number is 1, the bytes are 00:00:00:01", []string{"1", "00:00:00:01"}},
+		{"u32", "7", "0x00000001", "the number is 1, the bytes are 00:00:00:01", nil},
+		{"u64", "0x0000000000000001", "", "the bytes are 00:00:00:00:00:00:00:01", []string{"00:00:00:00:00:00:00:01"}},
+		{"4 bytes", "10000000", "", "the number is 0x80969800, the bytes are 0x10000000", []string{"0x80969800", "0x10000000", "7", "01000000"}},
+		{"2 bytes", "443", "", "in network order 0x01bb, in host order 0xbb01", []string{"0x01bb", "0xbb01", "0"}},
+		{"u16", "1f90\n8080", "", "other keys of the list are hex", []string{"22\n8080"}},
+		{"flow", "saddr=1,sport=0,dport=443", "", "htons(PORT)", []string{"saddr=1,sport=0,dport=htons(443)"}},
+		{"string", "<html>", "", "each line would be a key", nil},
 	} {
-		f := strictFormats()[c.format]
-		err := strictRefusal(t, f, c.file, zeroValue(f))
-		if err == nil || !strings.Contains(err.Error(), c.want) || !strings.Contains(err.Error(), "--strict refuses") {
+		f := doubtFormats()[c.format]
+		value := cmp.Or(c.value, zeroValue(f))
+		err := refusalOf(t.Context(), f, c.file, value)
+		if !errors.Is(err, ErrInput) || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s, file %q: got %v, want a refusal with %q", c.format, c.file, err, c.want)
 		}
+		if err := refusalOf(Lenient(t.Context()), f, c.file, value); err != nil {
+			t.Errorf("%s, file %q is refused by a lenient load: %v", c.format, c.file, err)
+		}
+		for _, file := range c.plain {
+			if err := refusalOf(t.Context(), f, file, zeroValue(f)); err != nil {
+				t.Errorf("%s, file %q: %v", c.format, file, err)
+			}
+		}
 	}
 }
 
-func TestStrictAcceptsNewWarning(t *testing.T) {
-	var ds doubts
-	ds.add("a warning of a later release", 1, quoted("key", "22"))
-	if err := ds.strictFault(); err != nil {
-		t.Error(err)
+// TestPrintedKeysArePlain checks that a load takes each key as 'dump -o list' prints it.
+func TestPrintedKeysArePlain(t *testing.T) {
+	formats := doubtFormats()
+	delete(formats, "trie") // Random bytes are no prefix, and no index.
+	delete(formats, "array")
+	rapid.Check(t, func(rt *rapid.T) {
+		f := formats[rapid.SampledFrom(slices.Sorted(maps.Keys(formats))).Draw(rt, "format")]
+		key := rapid.SliceOfN(rapid.Byte(), f.Shape.KeyBytes, f.Shape.KeyBytes).Draw(rt, "key")
+		text := f.Declared.List(key, &f.Shape, &f.Key)
+		l, err := readAll(t, f, strings.NewReader(text), Options{Value: zeroValue(f)})
+		if err != nil || len(l.doubts) > 0 || !bytes.Equal(l.keys, key) {
+			rt.Fatalf("%x is printed as %s, and read as %x: %v %s", key, text, l.keys, err, l.doubts)
+		}
+	})
+}
+
+func TestMappedAddressesInIPv4Maps(t *testing.T) {
+	for _, c := range []struct {
+		format     *Format
+		file, want string
+	}{
+		{hash4, "::ffff:203.0.113.7\n2001:db8::7", "cb007107=01 1 skipped"},
+		{trie, "::ffff:192.0.2.0/120\n::ffff:198.51.100.0/24", "18000000c0000200=01 18000000c6336400=01 0 skipped"},
+		{trie, "::ffff:0:0/96", "1 skipped"},
+		{hash6, "::ffff:203.0.113.7", "00000000000000000000ffffcb007107=01 0 skipped"},
+	} {
+		if got := parsed(t, c.format, c.file, "01"); got != c.want {
+			t.Errorf("%q: got %s, want %s", c.file, got, c.want)
+		}
+	}
+	beside := *hash6
+	beside.HasIPv4Map = true
+	l, err := readAll(t, &beside, strings.NewReader("2001:db8::7\n::ffff:203.0.113.7"), Options{Value: "01"})
+	if err != nil || len(l.doubts) > 0 || !strings.HasPrefix(l.warnings.String(), "line 2") {
+		t.Errorf("beside a map for IPv4: %v, the doubt %q, and the warning %q", err, l.doubts, l.warnings)
 	}
 }

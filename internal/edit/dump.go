@@ -23,8 +23,7 @@ type dumpedEntry struct {
 	SharedValue  string `json:"shared_value"`
 	SharedFields string `json:"shared_fields"`
 
-	Time    dumpedTime `json:"time"`
-	Expires dumpedTime `json:"expires"`
+	Time dumpedTime `json:"time"`
 	savedVersion
 }
 
@@ -72,7 +71,6 @@ func (l *list) addDumpedJSON(text []byte, fingerprint string, line int) error {
 	if err := l.noteVersion(e.savedVersion, time.Time(e.Time)); err != nil {
 		return fmt.Errorf("key %q: %w", keytext.Shorten(e.Key), err)
 	}
-	l.noteLifetime(Lifetime{Written: time.Time(e.Time), Expires: time.Time(e.Expires)})
 	return nil
 }
 

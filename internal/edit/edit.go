@@ -6,7 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
+	"strings"
 
+	"github.com/mapgossip/mapgossip/internal/keytext"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 	"github.com/mapgossip/mapgossip/node/status"
@@ -26,7 +29,6 @@ type Options struct {
 	Value                  string
 	Replace, Force, DryRun bool
 	Progress               func(Report)
-	Strict                 bool
 	Except, Column         string
 	Counters, Typed        bool
 	Delete                 bool
@@ -77,31 +79,27 @@ type Iteration struct {
 
 // Put writes one entry. Of the options, it takes only Counters.
 func (m *Map) Put(ctx context.Context, key, value string, o Options) (Report, error) {
-	l, err := m.listOfOne(key, value, o)
+	l, err := m.listFor(o)
 	if err != nil {
 		return Report{}, err
 	}
-	return m.write(ctx, l, Options{})
-}
-
-// listOfOne parses the entry of a Put.
-func (m *Map) listOfOne(key, value string, o Options) (*list, error) {
-	l, err := m.listFor(o)
-	if err != nil {
-		return nil, err
-	}
+	l.isPut = true
+	l.source = sourceOf(ctx)
 	value = cmp.Or(value, m.Format.DefaultValue)
 	if value == "" {
-		return nil, m.badInput(m.Format.missingValue("the value is empty: give the one that your program expects"))
+		return Report{}, m.badInput(m.Format.missingValue("the value is empty: give the one that your program expects"))
 	}
 	parsed, err := l.value(value)
+	if err == nil {
+		err = l.addText(key, parsed, 0)
+	}
 	if err != nil {
-		return nil, m.badInput(err)
+		return Report{}, m.badInput(err)
 	}
-	if err := l.addText(key, parsed, 0); err != nil {
-		return nil, m.badInput(err)
+	if l.source != nil {
+		l.noteExpires(l.source, 0)
 	}
-	return l, nil
+	return m.write(ctx, l, Options{})
 }
 
 // listFor returns an empty list for a write with these options.
@@ -148,9 +146,6 @@ func (m *Map) Load(ctx context.Context, file io.Reader, o Options) (Report, erro
 	if fault == nil && o.Replace {
 		fault = m.checkReplace(ctx, l, o.Force)
 	}
-	if fault == nil && o.Strict {
-		fault = l.doubts.strictFault()
-	}
 	if ctx.Err() != nil {
 		return Report{}, context.Cause(ctx)
 	}
@@ -170,17 +165,19 @@ func (m *Map) Load(ctx context.Context, file io.Reader, o Options) (Report, erro
 	return renewer.report, &refusal{m.Name, fault, renewer.report.Renewed}
 }
 
-// mostOf is the number of entries that a map must have before --replace warns about deleting most
-// of them.
+// mostOf is the number of entries that a map must have before it is doubtful to delete most of them.
 const mostOf = 10
 
-// checkReplace refuses a list that would empty the map, and warns about a list that would delete
-// most entries.
+const doubtReplace keytext.Doubt = "check whether the file is complete, or add --force"
+
+// checkReplace refuses a list that would empty the map, and doubts a list that would delete most
+// entries.
 func (m *Map) checkReplace(ctx context.Context, l *list, force bool) error {
 	if force {
 		return nil
 	}
-	if l.len() == 0 || (m.Format.Declared.Kind != "" || l.mayBeStrayNumber()) && !l.isDump && l.realKeys == 0 {
+	isLoneNumber := !l.isDump && l.len() == 1 && l.mayBeStrayNumber()
+	if l.len() == 0 || isLoneNumber {
 		return errors.New("the file has no usable key, so --replace would delete every entry: check the file, or add --force")
 	}
 	entries := 0
@@ -215,16 +212,18 @@ func (m *Map) badInput(err error) error {
 	return &refusal{mapName: m.Name, cause: err}
 }
 
-// write checks a list against the map's options and its free capacity, and then writes the list.
+// write checks a list against the map's options, content and free capacity, and then writes the list.
 func (m *Map) write(ctx context.Context, l *list, o Options) (Report, error) {
 	if err := m.checkOptions(l.hasValues, l.hasDeletes || o.Replace); err != nil {
 		return Report{}, err
 	}
-	if err := m.checkExpires(ctx, l); err != nil {
+	if err := m.judge(ctx, l); err != nil {
 		return Report{}, err
 	}
-	w := writer{Map: m, list: l, progress: o.Progress,
-		report: Report{Map: m.Name, Keys: l.len(), OtherFamily: l.otherFamily, Excepted: l.excepted, Warnings: l.doubts.String(), DryRun: o.DryRun, Partial: true}}
+	w := writer{Map: m, list: l, progress: o.Progress}
+	w.report = Report{Map: m.Name, Keys: l.len(), OtherFamily: l.otherFamily, Excepted: l.excepted, DryRun: o.DryRun, Partial: true}
+	w.report.LeftOut = strings.Join(l.leftOut, ", ")
+	w.report.Warnings = slices.Concat(l.doubts, l.warnings).String()
 	var err error
 	if o.Replace {
 		clear(l.versions) // The file is to win.
@@ -240,7 +239,6 @@ func (m *Map) write(ctx context.Context, l *list, o Options) (Report, error) {
 	if err != nil {
 		return w.report, fmt.Errorf("map %s: the write is incomplete, and can be repeated: %w", m.Name, err)
 	}
-	w.warnOfOutdated()
 	w.report.Partial = false
 	return w.report, nil
 }

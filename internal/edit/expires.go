@@ -1,48 +1,41 @@
 package edit
 
 import (
-	"context"
-	"maps"
-	"slices"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/inspect"
 	"github.com/mapgossip/mapgossip/internal/keytext"
 )
 
-// An entry has no lifetime of its own, so a write ignores the member "expires" of its JSON. This file
-// warns of that, unless the member is what a read has returned.
-
-const ignoredExpires keytext.Doubt = `a write ignores "expires", because an entry has no lifetime of its own: ` +
-	"set the map's option 'expire', or keep the end in a time field of the value"
+const doubtExpires keytext.Doubt = `an entry has no lifetime of its own: leave "expires" out, and set the map's option 'expire', or keep the end in a time field of the value`
 
 // expiresSlack allows for clients that round times, and for the translation of time fields.
 const expiresSlack = time.Second
 
-// A Lifetime has the members "time" and "expires" of an entry in JSON. Each may be zero.
-type Lifetime struct{ Written, Expires time.Time }
-
-// CheckExpires returns the warning for a Put of an entry with that lifetime, or "". It writes nothing.
-func (m *Map) CheckExpires(ctx context.Context, key, value string, given Lifetime) (string, error) {
-	l, err := m.listOfOne(key, value, Options{})
-	if err != nil {
-		return "", err
-	}
-	l.doubts = nil // Put reports these.
-	l.noteLifetime(given)
-	err = m.checkExpires(ctx, l)
-	return l.doubts.String(), err
-}
-
-// noteLifetime takes the lifetime of the entry that was added last. If the entry itself does not
-// explain Expires, checkExpires compares it with the stored entry.
-func (l *list) noteLifetime(given Lifetime) {
-	if given.Expires.IsZero() || l.expiresAt(given.Expires, given.Written, l.valueAt(l.last)) {
+// noteExpires checks that "expires" of the entry that was added last is what a read has returned.
+func (l *list) noteExpires(e *inspect.TypedEntry, line int) {
+	expires := e.Expires
+	if expires.IsZero() || l.expiresAt(expires, e.Time, l.valueAt(l.last)) {
 		return
 	}
-	if l.unexplained == nil {
-		l.unexplained = make(map[int]time.Time)
+	// A dump may come from a map with another lifetime. A read has added that lifetime to "time" or
+	// to a time field, so an edit shows in the fraction of the second.
+	keepsFraction := expires.Nanosecond() == e.Time.Nanosecond()
+	if l.isDump && l.wasRead() && (keepsFraction || l.format.Fields.HasTimes()) {
+		return
 	}
-	l.unexplained[l.last] = given.Expires
+	i := l.last
+	// The client may have left out "time", or changed the time field from which "expires" follows.
+	l.questions = append(l.questions, func(it Iteration) {
+		stored, known := it.State.Store.Get(l.key(i))
+		written, found := stored.Version.Time.FoundAt()
+		if !found {
+			written = stored.Version.Time.Wall
+		}
+		if !known || stored.Deleted || !l.expiresAt(expires, time.Unix(0, written), stored.Value) {
+			l.doubts.add(doubtExpires, line, func() string { return "the time " + expires.Format(time.RFC3339) })
+		}
+	})
 }
 
 // expiresAt reports whether a read can print that "expires" for an entry. value is in shared form, or nil.
@@ -59,26 +52,4 @@ func (l *list) expiresAt(expires, written time.Time, value []byte) bool {
 	}
 	latest, _ := l.format.Fields.LatestTime(value)
 	return near(latest)
-}
-
-// checkExpires warns of each "expires" that is not that of the stored entry, either. A client may
-// have left out "time", or changed the time field from which "expires" follows.
-func (m *Map) checkExpires(ctx context.Context, l *list) error {
-	indexes := slices.Sorted(maps.Keys(l.unexplained))
-	reader := writer{Map: m, list: l}
-	return reader.each(ctx, len(indexes), func(it Iteration, n int) {
-		i := indexes[n]
-		expires := l.unexplained[i]
-		if slot, known := it.State.Store.Find(l.key(i)); known {
-			stored, _ := it.State.Store.At(slot)
-			written, found := stored.Version.Time.FoundAt()
-			if !found {
-				written = stored.Version.Time.Wall
-			}
-			if !stored.Deleted && l.expiresAt(expires, time.Unix(0, written), stored.Value) {
-				return
-			}
-		}
-		l.doubts.add(ignoredExpires, int(l.lines[i]), func() string { return "the time " + expires.Format(time.RFC3339) })
-	})
 }

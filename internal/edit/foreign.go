@@ -63,6 +63,8 @@ func explainTool(head string) error {
 	return nil
 }
 
+const doubtColumn keytext.Doubt = "the text after ; or # can be a comment or a further column: put a blank before a comment, or use --column"
+
 // A keyFinder returns the text of the key in a line, or "" if the line has none.
 type keyFinder func(line string, number int) (string, error)
 

@@ -63,9 +63,9 @@ func TestForeignFiles(t *testing.T) {
 func TestForeignFileAsStrings(t *testing.T) {
 	names := formatOf(mapwatch.TypeHash, 64, layout.Layout{Kind: layout.Array, Bytes: 64, Count: 64, Element: &layout.Layout{Kind: layout.Char, Bytes: 1}})
 	for file, want := range map[string]string{
-		"Found 0 elements\n":         "each line is taken for a key: the file is bpftool's output",
-		"Name: bad\nType: hash:ip\n": "each line is taken for a key: the file is the output of 'ipset list'",
-		"<html>\nNot Found\n":        "each line is taken for a key: the file is HTML",
+		"Found 0 elements\n":         "each line would be a key: the file is bpftool's output",
+		"Name: bad\nType: hash:ip\n": "each line would be a key: the file is the output of 'ipset list'",
+		"<html>\nNot Found\n":        "each line would be a key: the file is HTML",
 		"<none>\nexample.org\n":      "",
 	} {
 		l, err := readAll(t, names, strings.NewReader(file), Options{Value: "01"})

@@ -22,7 +22,8 @@ type Format struct {
 	// DumpKey and DumpValue lack the declarations, on which the texts of a dump do not depend.
 	DumpKey, DumpValue layout.Layout
 	Declared           keytext.Declaration
-	Members            []Member // Members are needed to warn about a key that covers a member's address.
+	Members            []Member // Members are needed to notice a key that covers a member's address.
+	HasIPv4Map         bool     // HasIPv4Map means that the agent also has a map of IPv4 addresses.
 	// Fields converts elements to the shared form, which members exchange. It is nil if that form
 	// equals the host form.
 	Fields   *hostmap.Translated
@@ -54,8 +55,8 @@ func (l *list) value(text string) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("value %q: %w", keytext.Shorten(text), err)
 	}
-	l.doubts.add(keytext.OfDigits(text, value, &l.format.Value), 0, func() string { return keytext.NameValue(text, len(value), &l.format.Value) })
-	l.noteNamed(text, value)
+	l.doubts.add(keytext.OfDigits(text, value, &l.format.Value), 0, func() string { return keytext.Name("value", text, value, &l.format.Value) })
+	l.noteMembers(text, value)
 	return value, nil
 }
 
@@ -150,7 +151,7 @@ func (l *list) readList(in *lines, column string, value []byte, renew func() err
 		return errExpanded
 	}
 	if tool := explainTool(head); tool != nil && column == "" { // Any line is a key where keys are strings.
-		l.doubts.add(keytext.Doubt(tool.Error()), 0, func() string { return linesAsKeys })
+		l.doubts.add(keytext.Doubt(tool.Error()), 0, func() string { return "each line would be a key" })
 	}
 	return l.checkSpellings()
 }

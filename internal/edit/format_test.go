@@ -47,7 +47,7 @@ func parsed(t *testing.T, f *Format, file, value string) string {
 	return parsedWith(t, f, file, Options{Value: value})
 }
 
-// parsedWith is like parsed, but takes all options. Warnings follow the entries in the result.
+// parsedWith is like parsed, but takes all options. Doubts follow the entries in the result.
 func parsedWith(t *testing.T, f *Format, file string, o Options) string {
 	l, err := readAll(t, f, iotest.HalfReader(strings.NewReader(file)), o)
 	if err != nil {
@@ -57,7 +57,11 @@ func parsedWith(t *testing.T, f *Format, file string, o Options) string {
 	for i := range l.len() {
 		fmt.Fprintf(&text, "%x=%x ", l.key(i), l.content(i).Value)
 	}
-	return strings.TrimSpace(fmt.Sprintf("%s%d skipped\n%s", &text, l.otherFamily, l.doubts))
+	fmt.Fprintf(&text, "%d skipped\n%s", l.otherFamily, l.doubts)
+	if len(l.leftOut) > 0 {
+		fmt.Fprintf(&text, "without %s", strings.Join(l.leftOut, ", "))
+	}
+	return strings.TrimSpace(text.String())
 }
 
 func inUTF16(text string, order binary.ByteOrder) string {

@@ -11,12 +11,8 @@ import (
 )
 
 // An entry has no lifetime of its own, so a load cannot keep the timeouts of a set.
-const (
-	doubtPermanent keytext.Doubt = "the timeout is ignored, and the entry stays until it is deleted: " + dropTimeouts
-	doubtExpires   keytext.Doubt = "the timeout is ignored, and the map's option 'expire' ends the entry: " + dropTimeouts
-
-	dropTimeouts = "to accept that, pipe the file through sed 's/ timeout [0-9]*//'"
-)
+const doubtTimeout keytext.Doubt = "an entry has no lifetime of its own, and stays until it is deleted or the map's option 'expire' ends it: " +
+	"to accept that, pipe the file through sed 's/ timeout [0-9]*//'"
 
 // ipsetReader finds the keys in the output of 'ipset save'.
 type ipsetReader struct {
@@ -66,16 +62,13 @@ func (r *ipsetReader) key(line string, number int) (string, error) {
 	return key, nil
 }
 
-// noteTimeout warns unless the entry is permanent both in the set, where its timeout is then 0, and
-// in the map.
+// noteTimeout records a doubt unless the entry is permanent both in the set, where its timeout is
+// then 0, and in the map.
 func (r *ipsetReader) noteTimeout(key, seconds string, line int) {
-	doubt := doubtPermanent
-	if r.list.options.Expire > 0 {
-		doubt = doubtExpires
-	} else if seconds == "0" {
+	if seconds == "0" && r.list.options.Expire == 0 {
 		return
 	}
-	r.list.doubts.add(doubt, line, func() string {
+	r.list.doubts.add(doubtTimeout, line, func() string {
 		return fmt.Sprintf("key %q with timeout %s", keytext.Shorten(key), keytext.Shorten(seconds))
 	})
 }

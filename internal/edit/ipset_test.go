@@ -48,11 +48,11 @@ func TestIpsetTimeouts(t *testing.T) {
 		expire time.Duration
 		want   string
 	}{
-		{create + "add s 192.0.2.1 timeout 4", 0, `line 2: key "192.0.2.1" with timeout 4: ` + string(doubtPermanent)},
-		{create + "add s 192.0.2.1", 0, `line 2: key "192.0.2.1" with timeout 600: ` + string(doubtPermanent)},
+		{create + "add s 192.0.2.1 timeout 4", 0, `line 2: key "192.0.2.1" with timeout 4: ` + string(doubtTimeout)},
+		{create + "add s 192.0.2.1", 0, `line 2: key "192.0.2.1" with timeout 600: ` + string(doubtTimeout)},
 		{create + "add s 192.0.2.1 timeout 0", 0, ""},
-		{create + "add s 192.0.2.1 timeout 4", time.Hour, `line 2: key "192.0.2.1" with timeout 4: ` + string(doubtExpires)},
-		{create + "add s 192.0.2.1 timeout 0", time.Hour, `line 2: key "192.0.2.1" with timeout 0: ` + string(doubtExpires)},
+		{create + "add s 192.0.2.1 timeout 4", time.Hour, `line 2: key "192.0.2.1" with timeout 4: ` + string(doubtTimeout)},
+		{create + "add s 192.0.2.1 timeout 0", time.Hour, `line 2: key "192.0.2.1" with timeout 0: ` + string(doubtTimeout)},
 		{"create s hash:ip family inet\nadd s 192.0.2.1", time.Hour, ""},
 	} {
 		m := Map{Format: *hash4}

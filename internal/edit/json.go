@@ -15,7 +15,7 @@ import (
 // This file tells typed JSON from a dump in hex, and both from a list. Release 0.7.0 has read typed
 // JSON only with Options.Typed, so a file counts as typed only if that release has refused it.
 
-const doubtHexOrTyped keytext.Doubt = "it is read as a dump in hex, but has another meaning as typed JSON: add --typed (typed=1) for that"
+const doubtHexOrTyped keytext.Doubt = "it has one meaning as typed JSON and another one as a dump in hex: add --typed (typed=1) for the first, or --strict=false for the second"
 
 var (
 	// dumpStart needs a member, because a key in a list may be in braces, too.

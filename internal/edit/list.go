@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"hash/maphash"
 	"slices"
-	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/inspect"
 	"github.com/mapgossip/mapgossip/internal/keytext"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/schema"
@@ -34,25 +34,26 @@ type list struct {
 	last    int // last is the index of the key that was added last.
 
 	hasValues, hasDeletes bool
-	isDump                bool
+	isDump, isPut         bool
 	refused               bool // refused means that a line was bad, and the rest is read only for renewals.
 	otherFamily, excepted int
 	expanded              int // expanded counts the keys that prefixes stand for, beyond one for each line.
-	// realKeys counts the keys that were addresses or would pass --strict. If the map declares what
-	// its keys are and none is real, the file is probably the wrong one, and --replace refuses it
-	// without --force.
-	realKeys  int
-	spellings spellings
+	spellings             spellings
+	leftOut               []string // leftOut names the struct members of a dump that the map lacks.
 
 	members, except prefixSet
 	wide            widePrefixes
-	doubts          doubts
-	unexplained     map[int]time.Time    // unexplained has the input of checkExpires, by the key's index.
 	versions        map[int]crdt.Version // versions has those that the entries of a saved dump keep, by the key's index.
 
-	counters      []schema.Counter
-	setsCounters  bool // setsCounters is Options.Counters.
-	omitsCounters bool // omitsCounters means that the latest value has named members, but no counter.
+	doubts    doubts
+	questions []question
+	warnings  doubts // warnings are about input that is stored as it was meant.
+
+	source *inspect.TypedEntry // source is the JSON of the latest entry, or nil.
+
+	counters     []schema.Counter
+	setsCounters bool   // setsCounters is Options.Counters.
+	given        []byte // given marks the bits of the members that the latest value names. It is nil for hex.
 
 	timed keytext.Timed // timed is the latest value that had times in words.
 
@@ -73,7 +74,7 @@ func newList(f *Format) *list {
 	return l
 }
 
-// clear removes all keys, but keeps the statistics and warnings.
+// clear removes all keys, but keeps the statistics and doubts.
 func (l *list) clear() {
 	l.keys = l.keys[:0]
 	l.values = l.values[:0]
@@ -81,6 +82,7 @@ func (l *list) clear() {
 	l.lines = l.lines[:0]
 	clear(l.index)
 	clear(l.versions)
+	l.questions = nil
 }
 
 func (l *list) len() int { return len(l.lines) }
@@ -153,11 +155,8 @@ func (l *list) addOther(text string, value []byte, line int) error {
 		return err
 	}
 	l.hostKey = key
-	if !doubt.RefusedByStrict() {
-		l.realKeys++
-	}
-	l.doubts.add(doubt, line, quoted("key", text))
-	l.noteSpelling(text, key, doubt, line)
+	l.doubts.add(doubt, line, func() string { return keytext.Name("key", text, key, &f.Key) })
+	l.noteSpelling(text, key, line)
 	return l.addHost(key, value, line)
 }
 
@@ -168,13 +167,16 @@ func (l *list) addHost(key, value []byte, line int) (err error) {
 		return err
 	}
 	l.noteWallClock(l.shared[:l.keyBytes], value, line)
-	return l.add(l.shared[:l.keyBytes], l.shared[l.keyBytes:], line)
+	if err := l.add(l.shared[:l.keyBytes], l.shared[l.keyBytes:], line); err != nil {
+		return err
+	}
+	l.noteCounters(l.shared[l.keyBytes:], line)
+	return nil
 }
 
 // add adds an entry in shared form. An empty value is a delete. If a key is repeated, the last
 // value wins.
 func (l *list) add(key, value []byte, line int) error {
-	l.noteIgnored(value, line)
 	c, hash := l.find(key)
 	if c.number != 0 {
 		l.last = int(c.number - 1)

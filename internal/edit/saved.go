@@ -2,15 +2,12 @@ package edit
 
 import (
 	"errors"
-	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 	"github.com/mapgossip/mapgossip/internal/keytext"
-	"github.com/mapgossip/mapgossip/internal/phrase"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
@@ -18,7 +15,7 @@ import (
 // conversion by hand, so its entries keep their versions. With new ones, they would undo each change
 // that was made since, on either side of the roll-out.
 
-const doubtUntyped keytext.Doubt = "the agent has saved it without types, so its bytes are loaded as they are: check what they mean in the map's layout"
+const doubtUntyped keytext.Doubt = "the agent has saved it without types: check what its bytes mean in the map's layout, and add --strict=false to load them as they are"
 
 // savedVersion is what a load reads of an inspect.SavedEntry, besides its time.
 type savedVersion struct {
@@ -64,16 +61,16 @@ func (w *writer) restoreKey(it Iteration, key, value []byte, version crdt.Versio
 		w.writeAs(it, key, value, version)
 	case isUnchanged:
 		if w.hasOtherSums(it, key, value) { // They stay, because programs may have counted on.
-			w.outdated++
+			w.report.Outdated++
 		}
 	case order == 0: // Somebody has corrected the file after its first load.
 		w.writeKey(it, key, value)
 	default:
-		w.outdated++
+		w.report.Outdated++
 	}
 	if errors.Is(w.err, crdt.ErrDeleted) {
 		w.err = nil
-		w.outdated++
+		w.report.Outdated++
 	}
 }
 
@@ -86,13 +83,4 @@ func (w *writer) hasOtherSums(it Iteration, key, value []byte) bool {
 	sums := make([]uint64, len(numbers))
 	copy(sums, it.Counts.Sum(key))
 	return !slices.Equal(sums, numbers)
-}
-
-// warnOfOutdated adds a warning if entries of a saved dump were left out.
-func (w *writer) warnOfOutdated() {
-	if w.outdated == 0 {
-		return
-	}
-	warning := fmt.Sprintf("%s not loaded, because the map has a later write, a later delete or other sums: to let the file win, add --replace", phrase.Agree(w.outdated, "entry was", "entries were"))
-	w.report.Warnings = strings.TrimPrefix(w.report.Warnings+"\n"+warning, "\n")
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/keytext"
 )
 
-const doubtMixed keytext.Doubt = "it is read as a decimal number, but other keys of the list are hex: write numbers throughout, or hex with colons between the bytes"
+const doubtMixed keytext.Doubt = "it can be a decimal number, but other keys of the list are hex: write numbers throughout, or hex with colons between the bytes"
 
 // spellings records how the keys of a list are written. Digits are a number, but the other lines can
 // show that they were meant as something else.
@@ -25,9 +25,10 @@ type listedLine struct {
 }
 
 // noteSpelling records a key that is not written as an address.
-func (l *list) noteSpelling(text string, key []byte, doubt keytext.Doubt, line int) {
+func (l *list) noteSpelling(text string, key []byte, line int) {
+	isUntyped := !l.format.Key.Known() && len(text) != 2*len(key) && keytext.Decimal(text, len(key)) != nil
 	switch s := &l.spellings; {
-	case doubt == keytext.DoubtUntyped && s.untyped.text == "":
+	case isUntyped && s.untyped.text == "":
 		s.untyped = listedLine{text, line}
 	case len(text) != 2*len(key) || !keytext.IsNumber(&l.format.Key) || l.format.Declared.Kind != "":
 	case strings.EqualFold(text, hex.EncodeToString(key)):
@@ -43,7 +44,7 @@ func (l *list) mayBeStrayNumber() bool {
 	return l.spellings.untyped.text != "" && l.format.Declared.TakesAddresses(&l.format.Shape)
 }
 
-// checkSpellings refuses a number among addresses, and warns about a number among keys in hex.
+// checkSpellings refuses a number among addresses, and doubts a number among keys in hex.
 func (l *list) checkSpellings() error {
 	s := &l.spellings
 	if s.addresses && l.mayBeStrayNumber() {

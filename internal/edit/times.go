@@ -12,10 +12,9 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// These warnings pass --strict.
 const (
 	doubtWallClock  keytext.Doubt = "it looks like wall-clock time, but the field counts from this host's boot: write " + keytext.TimeForms
-	doubtBeforeBoot keytext.Doubt = "this host's clock begins at its boot, so all hosts get that later time: write on a host that has been up for longer"
+	doubtBeforeBoot keytext.Doubt = "this host's clock begins at its boot, and cannot hold an earlier time: write a later one, or write on a host that has been up for longer"
 )
 
 // timedValue parses a value into its host form, and converts its times in words by this host's clock.
@@ -38,7 +37,7 @@ func (l *list) timedValue(text string) ([]byte, error) {
 		if err != nil {
 			return nil, fmt.Errorf("%s is for %s, and %w", word.Text, memberName(word.At, word.Bytes, &f.Value), err)
 		}
-		if !exact {
+		if !exact && !l.wasRead() { // A dump may be older than this host's boot.
 			l.doubts.add(doubtBeforeBoot, 0, quoted("the time", word.Text))
 		}
 	}
@@ -46,17 +45,20 @@ func (l *list) timedValue(text string) ([]byte, error) {
 	return value.Bytes, nil
 }
 
-// noteWallClock records a warning if a time field has a number that was probably read from the wall
+// noteWallClock records a doubt if a time field has a number that was probably read from the wall
 // clock. key is in shared form, and value is in host form or nil.
 func (l *list) noteWallClock(key, value []byte, line int) {
 	fields := l.format.Fields
-	warned := func(c doubtCase) bool { return c.doubt == doubtWallClock }
-	if value == nil || !fields.HasTimes() || slices.ContainsFunc(l.doubts, warned) {
+	isNoted := func(c doubtCase) bool { return c.doubt == doubtWallClock }
+	if value == nil || !fields.HasTimes() || slices.ContainsFunc(l.doubts, isNoted) {
 		return
 	}
-	now := fields.Now()
+	written := fields.Now()
+	if l.wasRead() {
+		written = l.source.Time
+	}
 	for r := range fields.Schema().Value.Readings(value, fields.Host()) {
-		if looksLikeWallClock(r, now) && !l.wasInWords(value, r.Place) && !l.holdsAlready(key, value, r.Place) {
+		if looksLikeWallClock(r, written, l.wasRead()) && !l.wasInWords(value, r.Place) && !l.holdsAlready(key, value, r.Place) {
 			l.doubts.add(doubtWallClock, line, func() string {
 				return fmt.Sprintf("the number %d for %s", r.Ticks, memberName(r.At, r.Bytes, &l.format.Value))
 			})
@@ -83,8 +85,9 @@ func (l *list) holdsAlready(key, value []byte, place schema.Place) bool {
 }
 
 // looksLikeWallClock reports whether a field's number is a likely time since 1970, in any unit from
-// seconds to nanoseconds, and is less likely on the field's own clock.
-func looksLikeWallClock(r schema.Reading, now time.Time) bool {
+// seconds to nanoseconds, and is less likely on the field's own clock. A new value hardly has a
+// time in the past, but one that was read may.
+func looksLikeWallClock(r schema.Reading, now time.Time, wasRead bool) bool {
 	const year = 365 * 24 * time.Hour
 	const inTransit = 5 * time.Second // A writer's own reading of the clock is this old at most.
 	for unit := time.Nanosecond; unit <= time.Second; unit *= 1000 {
@@ -96,7 +99,8 @@ func looksLikeWallClock(r schema.Reading, now time.Time) bool {
 			continue
 		}
 		asOwn := r.Moment.Sub(now)
-		return asOwn < -inTransit || asOwn > asWall.Abs()
+		isPast := asOwn < -inTransit && !wasRead
+		return isPast || asOwn.Abs() > max(asWall.Abs(), inTransit)
 	}
 	return false
 }

@@ -16,7 +16,7 @@ func TestWallClockNumbersAreRecognized(t *testing.T) {
 				if ticks < (1<<62)/int64(unit) {
 					r.Moment = now.Add(time.Duration(ticks)*unit - uptime)
 				}
-				return looksLikeWallClock(r, now)
+				return looksLikeWallClock(r, now, false)
 			}
 			end := now.Add(10 * time.Minute)
 			for _, wall := range []int64{end.Unix(), end.UnixMilli(), end.UnixMicro(), end.UnixNano()} {
@@ -30,5 +30,18 @@ func TestWallClockNumbersAreRecognized(t *testing.T) {
 				}
 			}
 		}
+	}
+}
+
+// After half an hour, a time since boot in nanoseconds is also a likely Unix time in milliseconds.
+func TestPastTimeOfDumpIsPlain(t *testing.T) {
+	written := time.Date(2030, 1, 31, 12, 0, 0, 0, time.UTC)
+	seen := schema.Reading{Ticks: uint64(written.AddDate(0, 1, 0).UnixMilli()), Moment: written.Add(-time.Minute)}
+	if looksLikeWallClock(seen, written, true) {
+		t.Error("a time of a minute ago is in doubt")
+	}
+	edited := schema.Reading{Ticks: uint64(written.Add(time.Hour).Unix()), Moment: written.AddDate(0, 0, -1)}
+	if !looksLikeWallClock(edited, written, true) {
+		t.Error("Unix seconds pass")
 	}
 }

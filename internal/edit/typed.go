@@ -2,6 +2,7 @@ package edit
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -46,18 +47,37 @@ func DecodeEntry(body io.Reader) (inspect.TypedEntry, error) {
 	return c.TypedEntry, nil
 }
 
-const ignoredDeleted keytext.Doubt = `a load skips an entry with "deleted", and does not delete its key: use delete, or load?delete=1 for several keys`
+type sourceKey struct{}
+
+// WithSource returns a context for the Put of texts that were made from this entry in JSON. The entry
+// shows what the texts cannot: which members it names, and whether a read has returned it.
+func WithSource(ctx context.Context, e *inspect.TypedEntry) context.Context {
+	return context.WithValue(ctx, sourceKey{}, e)
+}
+
+func sourceOf(ctx context.Context) *inspect.TypedEntry {
+	e, _ := ctx.Value(sourceKey{}).(*inspect.TypedEntry)
+	return e
+}
+
+// wasRead reports whether the latest entry is one that a read has returned, perhaps with changes.
+func (l *list) wasRead() bool {
+	return l.source != nil && l.source.Node != "" && !l.source.Time.IsZero()
+}
+
+const doubtDeleted keytext.Doubt = `a load does not delete an entry with "deleted": leave the entry out, or send it to delete, or to load?delete=1`
 
 func (l *list) noteDeleted(key json.RawMessage, line int) {
-	l.doubts.add(ignoredDeleted, line, func() string { return "key " + keytext.Shorten(string(key)) })
+	l.doubts.add(doubtDeleted, line, func() string { return "key " + keytext.Shorten(string(key)) })
 }
 
 // typedReader adds typed entries to a list.
 type typedReader struct {
 	*list
-	types    *keytext.Types
-	fallback []byte // fallback is the value of entries without one, or nil.
-	deletes  bool   // deletes is Options.Delete.
+	types         *keytext.Types
+	fallback      []byte // fallback is the value of entries without one, or nil.
+	fallbackGiven []byte // fallbackGiven is list.given for fallback.
+	deletes       bool   // deletes is Options.Delete.
 
 	object  bytes.Reader
 	decoder *json.Decoder // decoder reads from object.
@@ -65,22 +85,22 @@ type typedReader struct {
 
 func (l *list) newTypedReader(fallback []byte, deletes bool) *typedReader {
 	f := l.format
-	r := &typedReader{list: l, fallback: fallback, deletes: deletes}
+	r := &typedReader{list: l, fallback: fallback, fallbackGiven: l.given, deletes: deletes}
 	r.types = &keytext.Types{Shape: f.Shape, Key: f.Key, Value: f.Value, Declared: f.Declared}
 	r.decoder = newTypedDecoder(&r.object)
 	return r
 }
 
-// add adds one object. It skips a tombstone, and warns unless that is as a listing has it.
+// add adds one object. It skips a tombstone, which is doubtful unless it is as a listing has it.
 func (r *typedReader) add(text []byte, line int) error {
 	var c inspect.TypedChange
 	r.object.Reset(text)
 	if err := r.decoder.Decode(&c); err != nil {
 		return notTyped(err)
 	}
+	r.source = &c.TypedEntry
 	if c.Deleted && !r.deletes {
-		listed := c.Node != "" && !c.Time.IsZero() && keytext.IsNull(c.Value)
-		if !listed {
+		if !r.wasRead() || !keytext.IsNull(c.Value) {
 			r.noteDeleted(c.Key, line)
 		}
 		return nil
@@ -99,7 +119,7 @@ func (r *typedReader) add(text []byte, line int) error {
 	if err := r.addKey(key, &c.TypedEntry, value, line); err != nil {
 		return err
 	}
-	r.noteLifetime(Lifetime{Written: c.Time, Expires: c.Expires})
+	r.noteExpires(r.source, line)
 	return nil
 }
 
@@ -119,12 +139,15 @@ func (r *typedReader) addDelete(key keytext.Input, e *inspect.TypedEntry, line i
 func (r *typedReader) valueIn(e *inspect.TypedEntry) ([]byte, error) {
 	given, err := r.types.ParseValue(e.Value)
 	switch {
-	case err != nil || given.Bytes != nil:
-		r.omitsCounters = false
-		return given.Bytes, err
+	case err != nil:
+		return nil, err
+	case given.Bytes != nil:
+		r.noteMembers("", given.Bytes)
+		return given.Bytes, nil
 	case given.Text != "":
 		return r.value(given.Text)
 	case r.fallback != nil:
+		r.given = r.fallbackGiven
 		return r.fallback, nil
 	case r.format.DefaultValue != "":
 		return r.value(r.format.DefaultValue)

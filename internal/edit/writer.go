@@ -18,10 +18,9 @@ type writer struct {
 	// onlyRenews leaves out each write that would change the content of the map.
 	onlyRenews bool
 
-	report   Report
-	written  []crdt.Slot // written holds the entries of the current iteration.
-	err      error
-	outdated int // outdated counts the entries of a saved dump that have lost to later changes.
+	report  Report
+	written []crdt.Slot // written holds the entries of the current iteration.
+	err     error
 }
 
 // deleteUnlisted deletes the entries whose keys the list lacks.

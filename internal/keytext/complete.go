@@ -2,7 +2,6 @@ package keytext
 
 import (
 	"encoding/binary"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -95,6 +94,15 @@ func ParsePrefix(text string) (prefix netip.Prefix) {
 	return prefix
 }
 
+// unmapped returns the IPv4 prefix for which an IPv4-mapped prefix stands, and other prefixes as they
+// are. ::ffff:0:0/96 stays, because lists of unroutable IPv6 networks have it, and do not mean all of IPv4.
+func unmapped(p netip.Prefix) netip.Prefix {
+	if p.Addr().Is4In6() && p.Bits() > 96 {
+		return netip.PrefixFrom(p.Addr().Unmap(), p.Bits()-96)
+	}
+	return p
+}
+
 // CheckRange returns an error if the kernel would refuse a key of the right size: an index or a
 // prefix length is too large.
 func CheckRange(key []byte, shape *mapwatch.Shape) error {
@@ -110,16 +118,6 @@ func CheckRange(key []byte, shape *mapwatch.Shape) error {
 		return fmt.Errorf("its %s is %d: want at most %d", what, n, most)
 	}
 	return nil
-}
-
-// NameValue quotes a value for a warning of OfDigits. Without a type, it adds how to write the number
-// that the digits look like.
-func NameValue(text string, size int, by *layout.Layout) string {
-	name := fmt.Sprintf("value %q", Shorten(text))
-	if number := Decimal(strings.TrimSpace(text), size); number != nil && !by.Known() {
-		name += fmt.Sprintf(" (for that number, write %#x)", number)
-	}
-	return name
 }
 
 // Value parses a value of the given size, in any form that Parse accepts. Fields that the text
@@ -148,11 +146,11 @@ func onlyReading(k Keys) ([]byte, error) {
 	}
 	var choices []string
 	for _, r := range k.readings {
-		choice := "0x" + hex.EncodeToString(r.key)
+		choice := spell(r.key, &k.by)
 		if k.by.Known() {
 			choice += " (" + k.by.Format(r.key) + ")"
 		}
 		choices = append(choices, choice)
 	}
-	return nil, fmt.Errorf("it can be %s: give the one that you mean with its 0x", strings.Join(choices, " or "))
+	return nil, fmt.Errorf("it can be %s: give the one that you mean in that form", strings.Join(choices, " or "))
 }

@@ -61,6 +61,11 @@ func (d Declaration) TakesAddresses(shape *mapwatch.Shape) bool {
 	return addressBytes(shape) > 0 && !d.isPort() && d.Kind != MAC
 }
 
+// TakesIPv4 reports whether the keys of a map can be written as IPv4 addresses.
+func (d Declaration) TakesIPv4(shape *mapwatch.Shape) bool {
+	return d.TakesAddresses(shape) && addressBytes(shape) == 4
+}
+
 // reorder converts the four bytes of an IPv4 address between network order and the key's order, in
 // place.
 func (d Declaration) reorder(key []byte) {
@@ -134,6 +139,9 @@ func (d Declaration) ReadPrefix(text string, shape *mapwatch.Shape) (netip.Prefi
 		return netip.Prefix{}, nil
 	}
 	prefix := ParsePrefix(strings.Trim(text, `",`)) // Spreadsheets add quotes and empty columns.
+	if addressBytes(shape) == 4 {
+		prefix = unmapped(prefix)
+	}
 	if !prefix.IsValid() || prefix.Addr().BitLen() == 8*addressBytes(shape) {
 		return prefix, nil
 	}
@@ -143,28 +151,20 @@ func (d Declaration) ReadPrefix(text string, shape *mapwatch.Shape) (netip.Prefi
 	return netip.Prefix{}, ErrFamily
 }
 
-// Doubt is a warning that a text may have been misinterpreted. It does not quote the input, so that
+// Doubt says that a text has two likely meanings, and how to write each. It does not quote the input, so that
 // repeated cases can be counted.
 type Doubt string
 
 const (
-	// DoubtOrder warns about the byte order of an address in a key whose type is a plain integer.
-	DoubtOrder Doubt = "the address is stored in network byte order, but the key is a plain integer, which programs often keep in host order: " +
-		"give the map the option key=ipv4 or key=ipv4-host-order"
-	doubtForm Doubt = "the map's profile expects another form of key, so check what was written with 'mapgossip dump -o list'"
+	doubtOrder Doubt = "the key is a plain integer, which does not say the byte order of an address: give the map the option key=ipv4 or key=ipv4-host-order"
+	doubtForm  Doubt = "the map's profile expects another form of key: write it as 'mapgossip dump -o list' does, or as 0x and all of its bytes"
 )
 
-// RefusedByStrict reports whether --strict refuses input that gets this warning. The list is closed,
-// because scripts depend on what release 0.7.0 has accepted: a new warning only warns.
-func (d Doubt) RefusedByStrict() bool {
-	return d == DoubtOrder || d == doubtForm || d == DoubtUntyped || d == doubtDigits
-}
-
-// OfAddress returns a warning about byte order if IP addresses are written to keys whose type is a
+// OfAddress returns a doubt about byte order if IP addresses are written to keys whose type is a
 // plain 32-bit integer, and nothing declares their order. Otherwise it returns "".
 func (d Declaration) OfAddress(by *layout.Layout) Doubt {
 	if d.Kind == "" && by.Kind == layout.Int && !by.Reversed && by.Bytes == 4 {
-		return DoubtOrder
+		return doubtOrder
 	}
 	return ""
 }
@@ -193,8 +193,10 @@ func (d Declaration) Append(dst []byte, text string, shape *mapwatch.Shape, by *
 		return nil, "", d.refusal(text)
 	case err != nil:
 		return nil, "", err
-	case untyped:
-		return longer, DoubtUntyped, nil
+	case untyped && shape.KeyBytes == 2 && longer[len(dst)] != longer[len(dst)+1]:
+		return longer, doubtPort, nil
+	case d.Kind == "" && strings.HasPrefix(text, "{") && by.Format(longer[len(dst):]) == text: // A dump has printed it.
+		return longer, "", nil
 	case d.Kind == "":
 		return longer, OfDigits(text, longer[len(dst):], by), nil
 	case isHex:
@@ -261,7 +263,7 @@ func (d Declaration) undeclared(text string, shape *mapwatch.Shape) (string, err
 		return fmt.Sprintf("%#x", key), nil
 	}
 	isAddress := d.TakesAddresses(shape) && ParsePrefix(strings.Trim(text, "[]")).IsValid()
-	if prefix := ParsePrefix(text); d.Kind == IPv4HostOrder && prefix.Addr().Is4() {
+	if prefix := unmapped(ParsePrefix(text)); d.Kind == IPv4HostOrder && prefix.Addr().Is4() {
 		mask := binary.NativeEndian.AppendUint32(nil, ^uint32(0)<<(32-prefix.Bits()))
 		return fmt.Sprintf("%#x/%#x", d.AppendPrefix(nil, prefix, shape), mask), nil
 	}
@@ -282,10 +284,10 @@ func (d Declaration) List(key []byte, shape *mapwatch.Shape, by *layout.Layout) 
 		d.Kind = IPv4 // Format distinguishes IPv4 from IPv6 by the size of the key.
 	default:
 		text := Format(*by, key)
-		if back, _, err := d.Append(nil, text, shape, by); err == nil && slices.Equal(back, key) && !strings.ContainsAny(text, "#;") {
+		if back, doubt, err := d.Append(nil, text, shape, by); err == nil && doubt == "" && slices.Equal(back, key) && !strings.ContainsAny(text, "#;") {
 			return text
 		}
-		return fmt.Sprintf("%#x", key)
+		return spell(key, by)
 	}
 	return d.Format(key)
 }

@@ -109,7 +109,7 @@ func (t *Types) parseKey(input json.RawMessage) (Input, error) {
 	if !whole {
 		return Input{}, errors.New("it stands for several keys, and a write needs exactly one: give every member")
 	}
-	// An address stays a text, because the parser of texts has warnings about addresses.
+	// An address stays a text, because the parser of texts has doubts about addresses.
 	if prefix, _ := t.Declared.ReadPrefix(text, &t.Shape); prefix.IsValid() && bytes.Equal(t.Declared.AppendPrefix(nil, prefix, &t.Shape), in.Bytes) {
 		return Input{Text: text}, nil
 	}

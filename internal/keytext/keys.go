@@ -37,7 +37,7 @@ type reading struct{ key, mask []byte }
 //   - all bytes in hex, in memory order: 0a000001, 0x0a000001, 0a 00 00 01, 0a:00:00:01, and what
 //     bpftool takes: hex 0a 0 0 1, or key 10 0 0 1
 //   - an IPv4, IPv6 or MAC address, for a key of 4, 16 or 6 bytes; an IPv4 address also fits a key
-//     of 16 bytes
+//     of 16 bytes, and ::ffff:10.0.0.1 fits one of 4
 //   - an address and a prefix length, which is one key in an LPM trie, and all keys within the
 //     prefix in another map
 //   - a decimal number, in host order, for a key of 2, 4 or 8 bytes that has no type, unless the
@@ -219,11 +219,14 @@ func (p *keyParser) address(text string) {
 		return
 	}
 	data := p.bytes
-	bits := prefix.Bits()
-	b := prefix.Addr().AsSlice()
 	if p.trie {
 		data -= 4
 	}
+	if data == 4 {
+		prefix = unmapped(prefix)
+	}
+	bits := prefix.Bits()
+	b := prefix.Addr().AsSlice()
 	switch {
 	case data == len(b):
 		p.prefix(b, bits)

@@ -102,9 +102,15 @@ func TimedValue(text string, size int, by layout.Layout) (Timed, error) {
 }
 
 // Given marks the bits of the members that the text of a value names, other than by times in words.
-// It returns nil for a text that does not have the type's syntax.
+// It returns nil for a text that names no members, such as hex.
 func Given(text string, by *layout.Layout) []byte {
+	if !strings.ContainsAny(text, "={[") {
+		return nil
+	}
 	_, given, _, _ := layout.ParseExcept(*by, text, isTime)
+	if len(given) == 0 {
+		return nil
+	}
 	return given
 }
 

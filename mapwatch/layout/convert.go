@@ -17,9 +17,7 @@ type Conversion struct {
 	// Places has the bytes that each word of the text has filled, in the order of the text.
 	Places []Place
 	Gone   []string // Gone names the members of the text that the type lacks, such as limits.burst.
-	// Renumbered means that the text has names of an enum, bit fields or a union. Their bytes may
-	// differ between two versions in more than their place.
-	Renumbered bool
+	Enums  []Place  // Enums has the places of the enums, whose names may have had other numbers.
 }
 
 // Place is a range of bytes.
@@ -80,7 +78,6 @@ func (c *converter) value(v *printed, m member, path string) {
 
 func (c *converter) members(v *printed, of member, path string) {
 	members := of.layout.appendMembers(nil, of.offset, false)
-	c.Renumbered = c.Renumbered || of.layout.hasUnion()
 	for i := range v.parts {
 		part := &v.parts[i]
 		path := strings.TrimPrefix(path+"."+part.name, ".")
@@ -90,10 +87,6 @@ func (c *converter) members(v *printed, of member, path string) {
 			c.Gone = append(c.Gone, path)
 		}
 	}
-}
-
-func (l *Layout) hasUnion() bool {
-	return l.Kind == Union || slices.ContainsFunc(l.Fields, func(f Field) bool { return f.Name == "" && f.Layout.hasUnion() })
 }
 
 func (c *converter) elements(v *printed, of member, path string) {
@@ -118,7 +111,9 @@ func (c *converter) word(word string, m member) error {
 	if l.Kind == Int {
 		word = cmp.Or(map[string]string{"false": "0", "true": "1"}[word], word)
 	}
-	c.Renumbered = c.Renumbered || l.Kind == Enum || m.bits > 0
+	if l.Kind == Enum && m.bits == 0 {
+		c.Enums = append(c.Enums, Place{m.offset / 8, l.Bytes})
+	}
 	p := parser{left: word}
 	if m.bits > 0 {
 		return p.bitField(m, c.all)

@@ -12,6 +12,8 @@ type WriteReport struct {
 	Pending     int    `json:"pending"`            // Pending counts the writes that are replicated, but that this host's kernel map has refused.
 	DryRun      bool   `json:"dry_run"`            // DryRun means that nothing was written.
 	Excepted    int    `json:"excepted,omitempty"` // Excepted counts the lines that LoadOptions.Except has removed or cut.
-	Warnings    string `json:"warnings,omitempty"` // Warnings has one line for each kind of doubtful input, and for members that do not get the write.
+	Outdated    int    `json:"outdated,omitempty"` // Outdated counts the entries of an agent's saved dump that have lost to later changes.
+	LeftOut     string `json:"left_out,omitempty"` // LeftOut names the struct members of a dump that the map's types lack, between commas.
+	Warnings    string `json:"warnings,omitempty"` // Warnings has one line for each warning, such as of members that do not get the write.
 	Partial     bool   `json:"partial,omitempty"`  // Partial means that the load is not complete.
 }

@@ -88,6 +88,7 @@ func operations() map[string]operation {
 		tombstones = parameter{"tombstones", boolean, "Include deleted keys."}
 		key        = parameter{"key", text, "The key as a text, in place of a body."}
 		wait       = parameter{"wait", text, "Answer when all members have the write, or with 504 after this duration, such as 10s. At most 10m."}
+		strict     = parameter{"strict", boolean, "Refuse input with two likely meanings, which is the default. With 0, take it literally, and warn."}
 		counters   = parameter{"counters", boolean, "Also set the count fields."}
 		seconds    = parameter{"seconds", number, "How long to record. At most 600."}
 
@@ -152,17 +153,17 @@ func operations() map[string]operation {
 			answer: content{jsonType: {[]node.Difference{}, []inspect.TypedDifference{}}, linesType: {node.Difference{}, inspect.TypedDifference{}, api.Error{}}}},
 
 		"/v1/maps/{name}/put": {id: "putEntry", summary: "Write one entry, on all hosts. The body may have 1 MiB.", body: object(Write{}), answer: report,
-			query: []parameter{key, {"value", text, "The value as a text, in place of a body."}, counters, wait}},
+			query: []parameter{key, {"value", text, "The value as a text, in place of a body."}, counters, strict, wait}},
 		"/v1/maps/{name}/delete": {id: "deleteEntry", summary: "Delete one key, on all hosts. The body may have 1 MiB.", body: object(Write{}), answer: report,
-			query: []parameter{key, wait}},
+			query: []parameter{key, strict, wait}},
 		"/v1/maps/{name}/load": {id: "loadEntries", summary: "Write or delete many entries. The body may have 4 GiB, 20 million entries, and 1 MiB in an entry.",
 			body:   content{jsonType: {[]Write{}}, linesType: {Write{}}, textType: nil},
 			answer: content{jsonType: {node.WriteReport{}}, linesType: {node.WriteReport{}, api.Error{}}},
 			query: []parameter{{"typed", boolean, "The body has Writes. Otherwise it may also be a list of keys, and Writes that look like a dump in hex are read as one."}, wait, counters,
 				{"delete", boolean, "Delete the keys of the Writes in the body."},
 				{"value", text, "The value for the keys of a list, and for Writes without one."},
-				{"replace", boolean, "Delete the entries that the body lacks."}, {"force", boolean, "Let replace empty the map."},
-				{"dry_run", boolean, "Check and count, but write nothing."}, {"strict", boolean, "Refuse doubtful input, as the help of the command load lists it. Other warnings pass."},
+				{"replace", boolean, "Delete the entries that the body lacks."}, {"force", boolean, "Let replace delete most entries, or all of them."},
+				{"dry_run", boolean, "Check and count, but write nothing."}, strict,
 				{"except", text, "Addresses and prefixes to cut out of a list, between commas."}, {"column", text, "The number or heading of the column that has the keys."},
 				{"progress", boolean, "Answer in lines: partial reports, and then the last report or an Error."}}},
 		"/v1/maps/{name}/scan": {id: "scanMap", summary: "Compare the kernel map with the store now.", answer: object(node.ScanReport{})},
