@@ -57,10 +57,7 @@ func readConfigFile(path string) (*File, error) {
 
 // ParseFile parses the text of a configuration file, and collects its errors in Faults. The path appears only in messages.
 func ParseFile(path string, text []byte) *File {
-	f := &File{path: path, sum: sha256.Sum256(text), lines: len(bytes.Split(bytes.TrimSuffix(text, []byte("\n")), []byte("\n")))}
-	if f.checkPastedText(text); len(f.Faults) > 0 {
-		return f // The YAML parser would report the same lines less clearly.
-	}
+	f := &File{path: path, sum: sha256.Sum256(text), lines: len(textfile.Lines(string(text)))}
 	documents, err := yaml.NewLoader(bytes.NewReader(text))
 	if err != nil {
 		f.explainSyntax(err, text)
@@ -71,6 +68,10 @@ func ParseFile(path string, text []byte) *File {
 		return f
 	} else if err != nil {
 		f.explainSyntax(err, text)
+		return f
+	}
+	if line, err := textfile.CheckScalars(&document); err != nil {
+		f.fault(line, "%w", err)
 		return f
 	}
 	f.readSettings(document.Content[0])

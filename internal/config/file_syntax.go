@@ -1,7 +1,6 @@
 package config
 
 import (
-	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -11,6 +10,8 @@ import (
 	"unicode/utf8"
 
 	"go.yaml.in/yaml/v4"
+
+	"github.com/mapgossip/mapgossip/internal/textfile"
 )
 
 // fileFault is an error at one line of a configuration file.
@@ -28,22 +29,6 @@ func (f *File) fault(line int, format string, args ...any) {
 	f.Faults = append(f.Faults, fileFault{f.path, min(max(line, 1), f.lines), fmt.Errorf(format, args...)})
 }
 
-// checkPastedText records a fault for each line that is indented with a tab or is a Markdown code
-// fence.
-func (f *File) checkPastedText(text []byte) {
-	number := 0
-	for line := range bytes.Lines(text) {
-		number++
-		indent := line[:len(line)-len(bytes.TrimLeft(line, " \t"))]
-		if bytes.Contains(indent, []byte("\t")) && len(bytes.TrimSpace(line)) > 0 {
-			f.fault(number, "a tab indents this line: YAML allows only spaces there")
-		}
-		if bytes.HasPrefix(line, []byte("```")) {
-			f.fault(number, "this line is Markdown: remove it")
-		}
-	}
-}
-
 const wantSetting = "want NAME: VALUE, with a space after the colon"
 
 // explainSyntax translates an error of the YAML library into a fault that names the line and the
@@ -54,8 +39,13 @@ func (f *File) explainSyntax(err error, text []byte) {
 		f.fault(1, "%w", err)
 		return
 	}
+	if line, cause := textfile.ExplainYAML(e, string(text)); cause != nil {
+		f.fault(line, "%w", cause)
+		return
+	}
+	lines := textfile.Lines(string(text))
 	line, begin := e.Mark.Line, e.ContextMark.Line
-	if above := missingColonAbove(text, line); strings.Contains(e.Message, "mapping values are not allowed") && above > 0 {
+	if above := missingColonAbove(lines, line); strings.Contains(e.Message, "mapping values are not allowed") && above > 0 {
 		f.fault(above, wantSetting)
 		return
 	}
@@ -84,7 +74,7 @@ func (f *File) explainSyntax(err error, text []byte) {
 	case strings.Contains(e.Message, "unknown anchor"):
 		f.fault(line, "%s: put a value that begins with * in quotes", e.Message)
 	case line == 0:
-		f.fault(1+slices.IndexFunc(bytes.SplitAfter(text, []byte("\n")), isBinary), "this is not text: save the file as UTF-8")
+		f.fault(1+slices.IndexFunc(lines, isBinary), "this is not text: save the file as UTF-8")
 	default:
 		f.fault(line, "%s", e.Message)
 	}
@@ -98,14 +88,13 @@ func opensBracket(text []byte, at yaml.Mark) bool {
 
 // missingColonAbove returns the number of the last content line before the given line, if that
 // content line lacks a colon. Otherwise it returns 0. Comments and blank lines are skipped.
-func missingColonAbove(text []byte, number int) int {
-	lines := bytes.Split(text, []byte("\n"))
-	for i := number - 2; i >= 0; i-- {
-		line := bytes.TrimSpace(lines[i])
+func missingColonAbove(lines []string, number int) int {
+	for i := min(number-1, len(lines)) - 1; i >= 0; i-- {
+		line := strings.TrimSpace(lines[i])
 		if len(line) == 0 || line[0] == '#' {
 			continue
 		}
-		if line[0] != '-' && !bytes.ContainsAny(line, ":]}") {
+		if line[0] != '-' && !strings.ContainsAny(line, ":]}") {
 			return i + 1
 		}
 		return 0
@@ -114,6 +103,6 @@ func missingColonAbove(text []byte, number int) int {
 }
 
 // isBinary reports whether a line has invalid UTF-8 or control characters.
-func isBinary(line []byte) bool {
-	return !utf8.Valid(line) || bytes.ContainsFunc(bytes.TrimSpace(line), unicode.IsControl)
+func isBinary(line string) bool {
+	return !utf8.ValidString(line) || strings.ContainsFunc(strings.TrimSpace(line), unicode.IsControl)
 }

@@ -152,18 +152,16 @@ func FuzzConfigFile(f *testing.F) {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text []byte) {
-		text = textfile.Normalize(text)
 		for _, err := range ParseFile("f", text).Faults {
 			var fault fileFault
-			if !errors.As(err, &fault) || fault.line < 1 || fault.line > 1+bytes.Count(text, []byte("\n")) {
+			if !errors.As(err, &fault) || fault.line < 1 || fault.line > len(textfile.Lines(string(text))) {
 				t.Errorf("%q: %v", text, err)
 			}
 		}
 	})
 }
 
-// The encodings and invisible characters that editors and web pages leave in a file do not change
-// its meaning.
+// The encoding and the line breaks of a file do not change its meaning.
 func TestFilesAsSaved(t *testing.T) {
 	const config = "log-level: warn\nmaps:\n  - target: /sys/fs/bpf/flows\n"
 	const key = "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA="
@@ -175,13 +173,13 @@ func TestFilesAsSaved(t *testing.T) {
 		return string(b)
 	}
 	for name, saved := range map[string]func(string) string{
-		"as it is":               func(text string) string { return text },
-		"byte order mark":        func(text string) string { return "\ufeff" + text },
-		"UTF-16, little endian":  func(text string) string { return wide(binary.LittleEndian, text) },
-		"UTF-16, big endian":     func(text string) string { return wide(binary.BigEndian, text) },
-		"CRLF":                   func(text string) string { return strings.ReplaceAll(text, "\n", "\r\n") },
-		"CR":                     func(text string) string { return strings.ReplaceAll(text, "\n", "\r") },
-		"blanks that do not end": func(text string) string { return strings.ReplaceAll(text, " ", "\u00a0") },
+		"as it is":              func(text string) string { return text },
+		"byte order mark":       func(text string) string { return "\ufeff" + text },
+		"UTF-16, little endian": func(text string) string { return wide(binary.LittleEndian, text) },
+		"UTF-16, big endian":    func(text string) string { return wide(binary.BigEndian, text) },
+		"CRLF":                  func(text string) string { return strings.ReplaceAll(text, "\n", "\r\n") },
+		"CR":                    func(text string) string { return strings.ReplaceAll(text, "\n", "\r") },
+		"a pasted comment":      func(text string) string { return "#\u00a0from\u200b a page\n" + text },
 	} {
 		o, err := Load([]string{"--config", writeFile(t, saved(config), 0o600)}, nil, Places{})
 		if err != nil || o.LogLevel != slog.LevelWarn || len(o.Config.Maps) != 1 || o.Config.Maps[0].Name != "flows" {
@@ -193,7 +191,29 @@ func TestFilesAsSaved(t *testing.T) {
 			}
 		}
 	}
-	if _, err := Load([]string{"--config", writeFile(t, "```yaml\n"+config+"```\n", 0o600)}, nil, Places{}); err == nil || !strings.Contains(err.Error(), ":1: this line is Markdown: remove it") {
-		t.Error(err)
+	if keys, err := ReadKeyring(writeFile(t, "\u00a0"+key+"\u200b\u00a0# first\n\ufeff"+key, 0o600)); err != nil || len(keys) != 2 {
+		t.Errorf("a pasted keyring: %d keys, %v", len(keys), err)
+	}
+}
+
+// The parser decides what is YAML. What it refuses, or would misread, is explained.
+func TestPastedText(t *testing.T) {
+	for text, want := range map[string]string{
+		"{\n\t\"maps\": [\n\t\t{\"target\": \"/a\"}\n\t]\n}\n": "[]",
+		"node: a\n\t\n#\tb\n":                          "[]",
+		"{\n\t\"node\": @a\n}\n":                       "f:2: a value cannot begin",
+		"maps:\n  - target: /a\n\tdirection: send\n":   "f:3: a tab indents",
+		"node: a\rjoin:\r\t- b\r":                      "f:3: a tab indents",
+		"node: a\rzone\rcluster: b\r":                  "f:2: want NAME: VALUE",
+		"```yaml\nnode: a\n```\n":                      "f:1: this line is Markdown",
+		"node: a\n```\n":                               "f:2: this line is Markdown",
+		"node:\u00a0a\nmaps:\n":                        "f:1: this line has the invisible character U+00A0",
+		"maps:\n\u00a0\u00a0- target: /a\n":            "f:2: this line has the invisible character U+00A0",
+		"node: a\nstate-dir: /var/lib/a\u200b\n":       "f:2: this line has the invisible character U+200B",
+		"maps:\n  - only: |\n      a\n      b\u00a0\n": "f:4: this line has the invisible character U+00A0",
+	} {
+		if got := fmt.Sprint(ParseFile("f", []byte(text)).Faults); !strings.Contains(got, want) {
+			t.Errorf("%q: %s, want %s", text, got, want)
+		}
 	}
 }

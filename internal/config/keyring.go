@@ -1,7 +1,6 @@
 package config
 
 import (
-	"bufio"
 	"bytes"
 	"crypto/rand"
 	"encoding/base64"
@@ -106,16 +105,14 @@ func ReadKeyring(path string) ([][]byte, error) {
 	}
 	var keys [][]byte
 	var faults []error
-	lines := bufio.NewScanner(bytes.NewReader(text))
-	lines.Buffer(nil, maxKeyringBytes+1)
-	for number := 1; lines.Scan(); number++ {
-		line, _ := cutComment(lines.Text())
+	for i, line := range textfile.Lines(string(text)) {
+		line, _ = cutComment(line)
 		if line == "" {
 			continue
 		}
 		key, err := api.ParseKey(line)
 		if err != nil {
-			faults = append(faults, fmt.Errorf("read keyring %s, line %d: %w", path, number, err))
+			faults = append(faults, fmt.Errorf("read keyring %s, line %d: %w", path, i+1, err))
 			continue
 		}
 		keys = append(keys, key)
@@ -135,7 +132,7 @@ func cutComment(line string) (key, after string) {
 	if found {
 		after = " #" + comment
 	}
-	return strings.Trim(key, " \t\"'"), after
+	return strings.TrimFunc(key, func(r rune) bool { return r == '"' || r == '\'' || textfile.IsInvisible(r) }), after
 }
 
 // WriteKeyring atomically replaces the keys in an existing keyring file. The file keeps its owner, and its
@@ -167,7 +164,7 @@ func rewriteKeyring(path string, keys [][]byte) (err error) {
 	if err != nil {
 		return err
 	}
-	old, err := os.ReadFile(path)
+	old, err := textfile.Read(path, maxKeyringBytes)
 	if err != nil {
 		return err
 	}
@@ -186,7 +183,7 @@ func rewriteKeyring(path string, keys [][]byte) (err error) {
 			os.Remove(file.Name())
 		}
 	}()
-	if _, err := file.Write(keyringText(textfile.Normalize(old), keys)); err != nil {
+	if _, err := file.Write(keyringText(old, keys)); err != nil {
 		return err
 	}
 	// The mode is set first, because another user may own the file after the chown.
@@ -235,8 +232,8 @@ func keyringText(old []byte, keys [][]byte) []byte {
 func keyringComments(text []byte) (head string, above, after map[string]string) {
 	above, after = make(map[string]string), make(map[string]string)
 	var comments []string
-	for line := range strings.Lines(string(text)) {
-		line = strings.TrimSpace(line)
+	for _, line := range textfile.Lines(string(text)) {
+		line = strings.TrimFunc(line, textfile.IsInvisible)
 		if line == "" || line[0] == '#' {
 			comments = append(comments, line+"\n")
 			continue

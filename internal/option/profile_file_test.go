@@ -28,12 +28,12 @@ func mapWithProfile(t *testing.T, pin, text string) MapConfig {
 	return c
 }
 
-// A profile file may be UTF-16, or have a byte order mark, CRLF or no-break spaces. It still
-// applies after the file is removed.
+// A profile file may be UTF-16, or have a byte order mark or CRLF. It still applies
+// after the file is removed.
 func TestProfileFile(t *testing.T) {
 	text := manualProfile(t)
 	utf16 := "\xff\xfe" + strings.Join(strings.Split(text, ""), "\x00") + "\x00"
-	for _, saved := range []string{text, "\ufeff" + strings.ReplaceAll(text, "\n", "\r\n"), strings.ReplaceAll(text, " ", "\u00a0"), utf16} {
+	for _, saved := range []string{text, "\ufeff" + strings.ReplaceAll(text, "\n", "\r\n"), utf16} {
 		unread := mapWithProfile(t, "connections", saved)
 		c := ReadProfiles([]MapConfig{unread})[0]
 		if err := os.Remove(c.Profile); err != nil {
@@ -55,6 +55,8 @@ func TestProfileFileFaults(t *testing.T) {
 		"":                               "it is empty",
 		"maps:\n\t- name: a":             "line 2: a tab",
 		"```yaml\nmaps: []":              "line 1: this line is Markdown",
+		"maps:\n\u00a0\u00a0- name: a":   "line 2: this line has the invisible character U+00A0",
+		"maps:\n  - name: a\u200b":       "line 2: this line has the invisible character U+200B",
 		"maps: [{name: a, refresh: 2s}]": "belong under options",
 		"maps: [{name: a, options: {keeps: [b=key]}}]":                   "one value a line",
 		"maps: [{name: a, options: {keeps: b=key}}]":                     "has no map b",

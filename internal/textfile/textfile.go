@@ -2,67 +2,65 @@
 package textfile
 
 import (
-	"bytes"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"os"
+	"regexp"
 	"strings"
-	"unicode/utf16"
+	"unicode"
+
+	encoding "golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 )
 
-// Read reads a hand-edited file of at most limit bytes, and normalizes its encoding.
+// NewReader returns a file as UTF-8, without a byte order mark. UTF-16 needs that mark. The bytes of
+// any other file pass unchanged.
+func NewReader(file io.Reader) io.Reader {
+	return transform.NewReader(file, encoding.BOMOverride(transform.Nop))
+}
+
+// Read returns the text of a file of at most limit bytes. Its errors omit the path, which the caller
+// adds.
 func Read(path string, limit int64) ([]byte, error) {
-	text, err := readLimited(path, limit)
-	if err != nil {
-		return nil, err
-	}
-	return Normalize(text), nil
-}
-
-// Normalize converts text to UTF-8 with Unix line breaks. It removes or replaces the invisible
-// characters that editors and web pages leave behind, such as a byte order mark or a non-breaking
-// space.
-func Normalize(text []byte) []byte {
-	if len(text)%2 == 0 && len(text) > 0 {
-		var order binary.ByteOrder
-		switch {
-		case bytes.HasPrefix(text, []byte{0xff, 0xfe}):
-			order = binary.LittleEndian
-		case bytes.HasPrefix(text, []byte{0xfe, 0xff}):
-			order = binary.BigEndian
-		}
-		if order != nil {
-			units := make([]uint16, len(text)/2)
-			for i := range units {
-				units[i] = order.Uint16(text[2*i:])
-			}
-			text = []byte(string(utf16.Decode(units)))
-		}
-	}
-	unseen := strings.NewReplacer("\ufeff", "", "\u200b", "", "\u00a0", " ", "\u202f", " ", "\r\n", "\n", "\r", "\n",
-		"\u0085", "\n", "\u2028", "\n", "\u2029", "\n") // YAML treats these Unicode characters as line breaks too.
-	return []byte(unseen.Replace(string(text)))
-}
-
-// readLimited reads a whole file, and fails if the file exceeds limit bytes. Its errors omit the path,
-// which the caller adds.
-func readLimited(path string, limit int64) ([]byte, error) {
 	file, err := os.Open(path)
 	if err != nil {
 		return nil, WithoutPath(err)
 	}
 	defer file.Close()
-	text, err := io.ReadAll(io.LimitReader(file, limit+1))
+	limited := &io.LimitedReader{R: file, N: limit + 1}
+	text, err := io.ReadAll(NewReader(limited))
 	if err != nil {
 		return nil, WithoutPath(err)
 	}
-	if int64(len(text)) > limit {
+	if limited.N == 0 {
 		return nil, fmt.Errorf("more than %d bytes: is this the right file?", limit)
 	}
 	return text, nil
+}
+
+// lineBreak matches what YAML counts as a line break.
+var lineBreak = regexp.MustCompile("\r\n|[\r\n\u0085\u2028\u2029]")
+
+// Lines splits a text at line breaks of any kind. A final line break begins no further line.
+func Lines(text string) []string {
+	return strings.Split(strings.TrimSuffix(lineBreak.ReplaceAllString(text, "\n"), "\n"), "\n")
+}
+
+// IsInvisible reports whether r is white space, a byte order mark, a zero-width character or the
+// end-of-file mark of DOS.
+func IsInvisible(r rune) bool { return unicode.IsSpace(r) || unicode.Is(unicode.Cf, r) || r == 0x1a }
+
+// CheckVisible returns an error if a text has an invisible character beyond ASCII, such as the
+// no-break space of a web page. YAML and JSON do not take these for white space.
+func CheckVisible(text string) error {
+	for _, r := range text {
+		if r > unicode.MaxASCII && IsInvisible(r) {
+			return fmt.Errorf("this line has the invisible character %U, as text from a web page may: remove it, or type a space", r)
+		}
+	}
+	return nil
 }
 
 // WithoutPath returns the cause of a file error, for a caller that names the file itself.

@@ -10,6 +10,7 @@ import (
 	"go.yaml.in/yaml/v4"
 
 	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/internal/textfile"
 )
 
 // IsFile reports whether the name of a profile is the path of a file.
@@ -24,6 +25,11 @@ func Parse(name, text string) (Profile, error) {
 	if err := yaml.Load([]byte(text), &p, yaml.WithKnownFields()); err != nil {
 		return Profile{}, fmt.Errorf("profile %s: %s; 'mapgossip profiles eupf' shows the format", name, explain(err, text))
 	}
+	var document yaml.Node
+	_ = yaml.Load([]byte(text), &document) // The same text has just been loaded.
+	if line, err := textfile.CheckScalars(&document); err != nil {
+		return Profile{}, fmt.Errorf("profile %s: line %d: %w", name, line, err)
+	}
 	if err := p.check(); err != nil {
 		return Profile{}, fmt.Errorf("profile %s: %w", name, err)
 	}
@@ -37,20 +43,15 @@ func explain(err error, text string) string {
 	if !errors.As(err, &e) {
 		return err.Error()
 	}
-	lines := strings.Split(text, "\n")
-	if e.Mark.Line < 1 || e.Mark.Line > len(lines) {
+	if line, cause := textfile.ExplainYAML(e, text); cause != nil {
+		return fmt.Sprintf("line %d: %v", line, cause)
+	}
+	if e.Mark.Line < 1 {
 		return strings.Replace(e.Message, "yaml: no documents in stream", "it is empty", 1)
 	}
-	line := strings.TrimLeft(lines[e.Mark.Line-1], " ")
 	cause := strings.NewReplacer("not found in type profile.Profile", "is unknown", "not found in type profile.Map", "is unknown: a map's options belong under options",
 		"not found in type profile.", "is unknown in ", "into []string", "into a list: write it in [ ]",
 		"cannot construct !!seq into string", "want a text: write | and then one value a line", "cannot construct !!str", "cannot turn the text").Replace(e.Message)
-	switch {
-	case strings.HasPrefix(line, "\t"):
-		cause = "a tab indents this line: YAML allows only spaces there"
-	case strings.HasPrefix(line, "```"):
-		cause = "this line is Markdown: remove it"
-	}
 	return fmt.Sprintf("line %d: %s", e.Mark.Line, cause)
 }
 
