@@ -67,7 +67,6 @@ func (l *list) readJSON(in *lines, o Options, fallback []byte) error {
 		}
 		return fmt.Errorf("the JSON is damaged or incomplete (%w): want entries, one after the other or in an array", err)
 	}
-	in.number = 1
 	return l.eachObject(in, malformed, func(text []byte, line int) error {
 		if form == formUnknown {
 			var err error

@@ -3,14 +3,13 @@ package edit
 import (
 	"bufio"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"strings"
-	"unicode"
-	"unicode/utf16"
 	"unicode/utf8"
+
+	"github.com/mapgossip/mapgossip/internal/textfile"
 )
 
 // MaxBytes is the size of the largest file that a load accepts.
@@ -26,37 +25,29 @@ const (
 // ErrTooLarge means that a file exceeds a limit.
 var ErrTooLarge = errors.New("a file may have at most 4 GiB, 20 million entries, and 1 MiB in an entry or in a line of a list: check that it is the right file, or split it")
 
-// lines reads a text file as editors save it: in UTF-8, or in UTF-16 with a byte order mark, and
-// with any kind of line break.
+// lines reads a text file with any kind of line break.
 type lines struct {
-	ctx   context.Context
-	file  *bufio.Reader
-	utf16 binary.ByteOrder // utf16 is nil for UTF-8.
-	block []byte
+	ctx     context.Context
+	file    io.LimitedReader
+	decoded io.Reader // decoded reads from file.
+	block   []byte
 	// onlyPrintable is set by keepPrintable.
 	onlyPrintable bool
 
-	text   string // text is the decoded input that next has not returned yet.
-	number int    // number is the number of the current line.
-	bytes  int64
-	err    error // err is io.EOF once text holds the end of the file.
+	text    string // text is the decoded input that has not been returned yet.
+	number  int    // number is the number of the current line.
+	midLine bool   // midLine means that text continues the current line.
+	err     error  // err is io.EOF once text holds the end of the file.
 }
 
 func newLines(ctx context.Context, file io.Reader) *lines {
-	in := &lines{ctx: ctx, file: bufio.NewReader(file), block: make([]byte, blockBytes)}
-	mark, err := in.file.Peek(2)
-	switch {
-	case err != nil:
-		in.text = string(mark)
-		in.err = err
-	case string(mark) == "\xff\xfe":
-		in.utf16 = binary.LittleEndian
-	case string(mark) == "\xfe\xff":
-		in.utf16 = binary.BigEndian
-	case string(mark) == "\x1f\x8b":
+	in := &lines{ctx: ctx, file: io.LimitedReader{R: file, N: MaxBytes + 1}, block: make([]byte, blockBytes)}
+	in.decoded = textfile.NewReader(bufio.NewReaderSize(&in.file, blockBytes))
+	in.text = in.readBlock()
+	if strings.HasPrefix(in.text, "\x1f\x8b") {
+		in.text = ""
 		in.err = errors.New("the file is compressed: pipe it through zcat")
 	}
-	in.fill()
 	return in
 }
 
@@ -71,20 +62,8 @@ func (in *lines) failure() error {
 	return in.err
 }
 
-// fill appends one block of the file to text.
-func (in *lines) fill() {
-	block := in.readBlock()
-	if in.onlyPrintable {
-		block = printable(block)
-	}
-	in.text += block
-}
-
-// keepPrintable turns all further bytes but printable ASCII into blanks, even the line breaks.
-func (in *lines) keepPrintable() {
-	in.onlyPrintable = true
-	in.text = printable(in.text)
-}
+// keepPrintable makes eachObject read all bytes but printable ASCII as blanks, even the line breaks.
+func (in *lines) keepPrintable() { in.onlyPrintable = true }
 
 func printable(text string) string {
 	return strings.Map(func(r rune) rune {
@@ -110,7 +89,7 @@ func (in *lines) readAhead() {
 }
 
 // readBlock returns the next block of the file in UTF-8, and sets err if no block follows.
-func (in *lines) readBlock() (text string) {
+func (in *lines) readBlock() string {
 	if in.err != nil {
 		return ""
 	}
@@ -120,81 +99,67 @@ func (in *lines) readBlock() (text string) {
 	err := in.ctx.Err()
 	for n < len(in.block) && err == nil {
 		var read int
-		read, err = in.file.Read(in.block[n:])
+		read, err = in.decoded.Read(in.block[n:])
 		n += read
 	}
-	if in.utf16 == nil {
-		text = string(in.block[:n])
-	} else {
-		text = in.decode(in.block[:n])
-	}
-	in.bytes += int64(n)
 	switch {
-	case in.bytes > MaxBytes:
+	case in.file.N == 0:
 		in.err = ErrTooLarge
 	case err != nil && err != io.EOF:
 		in.err = fmt.Errorf("read the file: %w", err)
-	case in.utf16 != nil && n%2 != 0:
-		in.err = errors.New("the file ends within a character of UTF-16: copy it again")
 	default:
 		in.err = err
 	}
-	return text
+	return string(in.block[:n])
 }
 
-// decode converts a block from UTF-16. It completes a surrogate pair that the end of the block has
-// split.
-func (in *lines) decode(block []byte) string {
-	units := make([]uint16, len(block)/2)
-	for i := range units {
-		units[i] = in.utf16.Uint16(block[2*i:])
-	}
-	if len(block) == blockBytes && units[len(units)-1]&0xfc00 == 0xd800 {
-		if _, err := io.ReadFull(in.file, block[:2]); err == nil {
-			units = append(units, in.utf16.Uint16(block))
-		}
-	}
-	return string(utf16.Decode(units))
-}
-
-// next returns a line without the invisible characters around it. It returns false at the end, after
-// a failure, and once the context is done.
-func (in *lines) next() (line string, more bool) {
+// cut returns the rest of the current line, or else the next line. Of a line with more than maxBytes,
+// it returns a longer part than that, and sets midLine. It returns false at the end, after a failure,
+// and once the context is done.
+func (in *lines) cut(maxBytes int) (part string, more bool) {
 	if err := in.ctx.Err(); err != nil {
 		in.err = err
 	}
 	end := 0
 	for {
 		text := in.text
-		for end < len(text) && text[end] != '\n' && text[end] != '\r' {
+		for end < len(text) && end <= maxBytes && text[end] != '\n' && text[end] != '\r' {
 			end++
 		}
-		if end+1 < len(text) || end > maxLineBytes || in.err != nil { // The byte after a CR must be read, because it may be an LF.
+		if end+1 < len(text) || in.err != nil { // The byte after a CR must be read, because it may be an LF.
 			break
 		}
-		in.fill()
+		in.text += in.readBlock()
 	}
 	if in.text == "" || in.failure() != nil {
 		return "", false
 	}
-	in.number++
-	if in.number > maxLines || end > maxLineBytes {
+	if !in.midLine {
+		in.number++
+	}
+	part, in.text = in.text[:end], in.text[end:]
+	in.midLine = end > maxBytes
+	if !in.midLine {
+		in.text = strings.TrimPrefix(strings.TrimPrefix(in.text, "\r"), "\n")
+	}
+	return part, true
+}
+
+// next returns a line of a list without the invisible characters around it. It returns false as cut
+// does.
+func (in *lines) next() (line string, more bool) {
+	line, more = in.cut(maxLineBytes)
+	if more && (in.midLine || in.number > maxLines) {
 		in.err = ErrTooLarge
 		return "", false
 	}
-	line = in.text[:end]
-	in.text = strings.TrimPrefix(strings.TrimPrefix(in.text[end:], "\r"), "\n")
-	return trimInvisible(line), true
+	return trimInvisible(line), more
 }
 
-// trimInvisible trims white space, byte order marks, zero-width characters and the end-of-file mark
-// of DOS.
 func trimInvisible(text string) string {
 	visible := func(c byte) bool { return ' ' < c && c < utf8.RuneSelf }
-	if text == "" || visible(text[0]) && visible(text[len(text)-1]) {
+	if text == "" || (visible(text[0]) && visible(text[len(text)-1])) {
 		return text
 	}
-	return strings.TrimFunc(text, isInvisible)
+	return strings.TrimFunc(text, textfile.IsInvisible)
 }
-
-func isInvisible(r rune) bool { return unicode.IsSpace(r) || unicode.Is(unicode.Cf, r) || r == 0x1a }

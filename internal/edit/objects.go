@@ -1,169 +1,145 @@
 package edit
 
 import (
+	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"unicode/utf8"
+	"strings"
+
+	"github.com/mapgossip/mapgossip/internal/textfile"
 )
 
 // textPerByte is how much longer an entry's JSON may be for each byte of the map's element. A dump
 // has each byte three times, and the texts name its member.
 const textPerByte = 64
 
-// objects splits a file into its JSON objects, which follow each other or are in one array. It takes
-// linear time and holds one object, wherever the line breaks are.
+// objects decodes the JSON objects of a file, which follow each other or are in one array. It is its
+// own decoder's reader, because json.Decoder knows neither lines nor a limit.
 type objects struct {
 	in       *lines
+	decoder  *json.Decoder
 	maxBytes int
-	afterCR  bool
+	inArray  bool
 
-	text    []byte // text is the current object, with one blank for each run of blanks.
-	line    int    // line is the line in which the current object begins.
-	count   int    // count includes the current object.
-	inArray bool
+	unread string // unread is the rest of the current line, or of its current part.
+	given  string // given is what the decoder has read last.
+
+	text  json.RawMessage // text is the current object.
+	bytes int             // bytes is how much the decoder has read for the current object.
+	line  int             // line is the line in which the current object begins, or 0 before its brace.
+	count int             // count includes the current object.
 }
 
 // eachObject calls add with the text and the line of each object, and returns the first error with
-// its place. add may change the text, which is valid until add returns. malformed explains a fault in
-// the syntax. Lines count on from in.number.
+// its place. The text is one line, so that a message can quote it. malformed explains a fault in the
+// syntax.
 func (l *list) eachObject(in *lines, malformed func(error) error, add func(text []byte, line int) error) error {
 	shape := &l.format.Shape
-	o := objects{in: in, maxBytes: MaxEntryBytes + textPerByte*(shape.KeyBytes+shape.ValueBytes)}
-	o.inArray = o.eat('[')
+	o := &objects{in: in, maxBytes: MaxEntryBytes + textPerByte*(shape.KeyBytes+shape.ValueBytes)}
+	o.decoder = json.NewDecoder(o)
+	if o.decoder.More() && strings.HasPrefix(strings.TrimSpace(o.given), "[") {
+		o.inArray = true
+		_, _ = o.decoder.Token() // This is the bracket.
+	}
 	for {
 		err := o.next()
 		switch {
 		case err == io.EOF:
 			return nil
 		case err == nil:
-			err = add(o.text, o.line)
-		case !errors.Is(err, ErrTooLarge):
+			err = add(bytes.ReplaceAll(o.text, []byte("\n"), []byte(" ")), o.line)
+		case errors.Is(err, ErrTooLarge):
+		case errors.As(err, new(*json.SyntaxError)):
+			err = cmp.Or(textfile.CheckVisible(o.given), malformed(err))
+			o.line = in.number
+		default:
 			err = malformed(err)
 		}
-		if err == nil {
-			continue
-		}
-		if o.inArray { // An array may have all its entries in one line.
+		if err != nil && o.inArray { // An array may have all its entries in one line.
 			err = fmt.Errorf("entry %d: %w", o.count, err)
 		}
-		return atLine(o.line, err)
+		if err != nil {
+			return atLine(cmp.Or(o.line, in.number), err)
+		}
+		o.bytes = 0
+		o.line = 0
 	}
 }
 
-// next reads an object. It returns io.EOF after the last one.
+// next decodes an object into text. It returns io.EOF after the last one.
 func (o *objects) next() error {
-	if o.inArray && o.eat(']') {
-		o.inArray = false
-		if _, more := o.peek(); more {
-			o.line = o.in.number
-			return errors.New("text follows the last entry")
-		}
-	}
-	separated := !o.inArray || o.count == 0 || o.eat(',')
-	first, more := o.peek()
-	o.line = o.in.number
 	o.count++
+	if o.inArray && !o.decoder.More() {
+		return o.closeArray()
+	}
+	err := o.decoder.Decode(&o.text)
 	switch {
-	case !more && o.inArray:
-		return errors.New("the array is not closed")
-	case !more:
-		return io.EOF
-	case !separated:
-		return fmt.Errorf("found %q, want a comma or ]", first)
-	case first != '{':
-		return fmt.Errorf("found %q, want {", first)
+	case err == io.EOF && o.inArray:
+		return io.ErrUnexpectedEOF
+	case err != nil:
+		return err
+	case o.text[0] != '{':
+		return fmt.Errorf("found %q, want {", o.text[0])
 	case o.count > maxLines:
 		return ErrTooLarge
 	}
-	err := o.readObject()
-	if err == nil {
-		return nil
-	}
-	// A missing quote or brace makes an object swallow those after it, so the syntax is the true cause.
-	var syntax *json.SyntaxError
-	if errors.As(json.Unmarshal(o.text, &struct{}{}), &syntax) && syntax.Offset < int64(len(o.text)) {
-		return syntax
-	}
-	return err
+	return nil
 }
 
-// readObject reads up to the brace that closes the next one. It leaves the syntax to the decoder.
-func (o *objects) readObject() error {
-	o.text = o.text[:0]
-	depth := 0
-	inString := false
-	escaped := false
-	for len(o.text) < o.maxBytes {
-		if !o.fill() {
-			return io.ErrUnexpectedEOF
-		}
-		c := o.in.text[0]
-		mayBeBlank := c <= ' ' || c >= utf8.RuneSelf
-		if !inString && mayBeBlank && o.skipBlanks() {
-			o.text = append(o.text, ' ')
-			continue
-		}
-		o.text = append(o.text, c)
-		o.in.text = o.in.text[1:]
-		switch {
-		case escaped:
-			escaped = false
-		case c == '"':
-			inString = !inString
-		case inString:
-			escaped = c == '\\'
-		case c == '{':
-			depth++
-		case c == '}':
-			depth--
-		}
-		if depth == 0 {
-			return nil
-		}
+// closeArray returns io.EOF if the array is closed, and ends the file.
+func (o *objects) closeArray() error {
+	if _, err := o.decoder.Token(); err == io.EOF {
+		return errors.New("the array is not closed")
+	} else if err != nil {
+		return err
 	}
-	return ErrTooLarge
+	o.inArray = false
+	if _, err := o.decoder.Token(); err != io.EOF {
+		return errors.New("text follows the last entry")
+	}
+	return io.EOF
 }
 
-// fill reports whether any text is left. The text then begins with a whole character.
-func (o *objects) fill() bool {
-	if len(o.in.text) < utf8.UTFMax {
-		o.in.fill()
+// Read gives the decoder the lines without their indentation. It stops after each closing brace, so
+// that the decoder never reads beyond an object, and bytes and line are those of one object.
+func (o *objects) Read(p []byte) (int, error) {
+	if o.bytes >= o.maxBytes {
+		return 0, ErrTooLarge
 	}
-	return o.in.text != ""
-}
-
-// skipBlanks consumes invisible characters, counts the lines, and reports whether there were any.
-func (o *objects) skipBlanks() (skipped bool) {
-	for o.fill() {
-		r, size := utf8.DecodeRuneInString(o.in.text)
-		endsLine := r == '\r' || (r == '\n' && !o.afterCR)
-		o.afterCR = r == '\r'
-		if !isInvisible(r) {
-			break
+	for o.unread == "" {
+		if !o.nextPart() {
+			return 0, o.in.err
 		}
-		if endsLine {
-			o.in.number++
-		}
-		o.in.text = o.in.text[size:]
-		skipped = true
 	}
-	return skipped
+	o.given = o.unread[:min(len(p), len(o.unread), o.maxBytes-o.bytes)]
+	if brace := strings.IndexByte(o.given, '}'); brace >= 0 {
+		o.given = o.given[:brace+1]
+	}
+	if o.line == 0 && strings.Contains(o.given, "{") {
+		o.line = o.in.number
+	}
+	o.unread = o.unread[len(o.given):]
+	o.bytes += len(o.given)
+	return copy(p, o.given), nil
 }
 
-// peek returns the next visible character.
-func (o *objects) peek() (next rune, more bool) {
-	o.skipBlanks()
-	next, size := utf8.DecodeRuneInString(o.in.text)
-	return next, size > 0
-}
-
-// eat consumes the next visible character if it is c.
-func (o *objects) eat(c byte) bool {
-	if next, _ := o.peek(); next != rune(c) {
-		return false
+// nextPart sets unread to the next line, or to the next part of a long line. No string of JSON spans
+// a line break, so the invisible characters around one have no meaning.
+func (o *objects) nextPart() (more bool) {
+	beginsLine := !o.in.midLine
+	o.unread, more = o.in.cut(blockBytes)
+	if beginsLine {
+		o.unread = strings.TrimLeftFunc(o.unread, textfile.IsInvisible)
 	}
-	o.in.text = o.in.text[1:]
-	return true
+	isBlankLine := beginsLine && o.unread == ""
+	if !o.in.midLine && !isBlankLine {
+		o.unread = strings.TrimRightFunc(o.unread, textfile.IsInvisible) + "\n"
+	}
+	if o.in.onlyPrintable {
+		o.unread = printable(o.unread)
+	}
+	return more
 }

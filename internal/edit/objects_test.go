@@ -21,8 +21,15 @@ func TestLimitIsOnAnEntry(t *testing.T) {
 		"a dump in one line":        {strings.Repeat(dumped, many), "c0000201=01"},
 		"wide indentation":          {strings.Replace(typed, ",", ","+strings.Repeat("\n  ", maxLineBytes), 1), "c0000201=01"},
 		"an entry in many lines":    {typed + "\n" + `{"key":[` + strings.Repeat("0,\n", maxLineBytes) + "0]}", "line 2: a file may have"},
-		"a missing brace":           {typed + "\r\n" + typed[:len(typed)-1] + strings.Repeat("\r\n"+typed, many), "line 2: the input is no typed entry (invalid character '{'"},
-		"a missing comma":           {"[" + typed + "\r" + typed + "]", "line 2: entry 2: the input is no typed entry (found '{', want a comma"},
+		"a missing brace":           {typed + "\r\n" + typed[:len(typed)-1] + strings.Repeat("\r\n"+typed, many), "line 3: the input is no typed entry (invalid character '{'"},
+		"a missing comma":           {"[" + typed + "\r" + typed + "]", "line 2: entry 2: the input is no typed entry (expected comma"},
+		"a break within a number":   {`{"key":"192.0.2.1","value":1` + "\n0}", "line 2: the JSON is damaged or incomplete (invalid character '0'"},
+		"the line of an entry":      {"[\n" + typed + ",\n\n{\n" + `"key":"x"` + "\n}]", "line 4: entry 2: "},
+		"a cut after a comma":       {"[" + typed + ",", "entry 2: the input is no typed entry (unexpected EOF)"},
+		"a quoted array":            {`{"key":[` + "\n  1\n]}", "key [ 1 ]"},
+		"no object":                 {typed + "\nnull", "line 2: the input is no typed entry (found 'n', want {"},
+		"a no-break space":          {typed + "\n" + strings.Replace(typed, ":", ":\u00a0", 1), "line 2: this line has the invisible character U+00A0"},
+		"endless blanks":            {typed + strings.Repeat(" ", 2*maxLineBytes) + typed, "line 1: a file may have"},
 		"a blank within a number":   {`{"key":"192.0.2.1","value":1 0}`, "invalid character '0'"},
 	} {
 		if got := parsed(t, hash4, c.file, ""); !strings.Contains(got, c.want) {
@@ -37,6 +44,19 @@ func TestLargeElementFitsTheLimit(t *testing.T) {
 	file := `{"map":"m","key":"c0000201","value":"` + strings.Repeat("01", maxLineBytes) + `"}`
 	if l, err := readAll(t, f, strings.NewReader(file), Options{}); err != nil || l.len() != 1 {
 		t.Errorf("%d entries, %.200v", l.len(), err)
+	}
+}
+
+// A long line is read in parts, and a string keeps its blanks wherever a part ends.
+func TestLongLineKeepsStrings(t *testing.T) {
+	want := `{"a":"` + strings.Repeat(" \u00a0}", blockBytes) + `"}`
+	var got string
+	err := newList(hash4).eachObject(newLines(t.Context(), strings.NewReader(want)), notTyped, func(text []byte, _ int) error {
+		got = string(text)
+		return nil
+	})
+	if err != nil || got != want {
+		t.Errorf("got %d of %d bytes, %v", len(got), len(want), err)
 	}
 }
 
