@@ -1,20 +1,19 @@
 package keytext
 
 import (
-	"cmp"
 	"fmt"
-	"math"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/option/syntax"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// TimeForms lists what ParseTime accepts, for messages.
-const TimeForms = `now, +1h, "in 1h", "1h ago" or 2030-01-31T12:00:00Z`
+// TimeForms lists what ParseTime accepts, for messages. In a query, a bare + arrives as a space.
+const TimeForms = `now, +1h, "in 1h", "1h ago" or 2030-01-31T12:00:00Z (in a URL, + is %2B)`
 
 // ParseTime reads a moment in words: now, +1h, -1h, "in 1h", "1h ago", or a date of RFC 3339. These
 // include all forms in which times are printed. No number is a time.
@@ -29,36 +28,20 @@ func ParseTime(word string, now time.Time) (moment time.Time, is bool) {
 		text, hasBefore := strings.CutPrefix(word, form.before)
 		text, hasAfter := strings.CutSuffix(text, form.after)
 		if hasBefore && hasAfter {
-			d, is := parseDuration(strings.TrimSpace(text))
-			return now.Add(form.sign * d), is
+			text = strings.TrimSpace(text)
+			d, err := syntax.ParseDuration(text)
+			isPlain := text != "0" && !strings.ContainsAny(text, "+-") // It has a unit, and no second sign.
+			return now.Add(form.sign * d), err == nil && isPlain
 		}
 	}
-	moment, err := time.Parse(time.RFC3339, strings.ToUpper(word))
+	// RFC 3339 allows a space for the T, as 'date --rfc-3339' prints it. Package time does not.
+	moment, err := time.Parse(time.RFC3339, strings.Replace(strings.ToUpper(word), " ", "T", 1))
 	return moment, err == nil
 }
 
 func isTime(word string) bool {
 	_, is := ParseTime(word, time.Time{})
 	return is
-}
-
-// parseDuration is time.ParseDuration with days, as in 4d3h. It needs a unit, and takes no sign.
-func parseDuration(text string) (_ time.Duration, is bool) {
-	const day = 24 * time.Hour
-	if text == "0" || strings.ContainsAny(text, "+-") {
-		return 0, false
-	}
-	count, rest, hasDays := strings.Cut(text, "d")
-	if !hasDays {
-		d, err := time.ParseDuration(text)
-		return d, err == nil
-	}
-	days, daysErr := strconv.ParseUint(count, 10, 32)
-	d, err := time.ParseDuration(cmp.Or(rest, "0s"))
-	if rest == "0" || daysErr != nil || err != nil || days > uint64((math.MaxInt64-d)/day) {
-		return 0, false
-	}
-	return time.Duration(days)*day + d, true
 }
 
 // Timed is a value of which some integers are given as times in words. Only the agent can turn the

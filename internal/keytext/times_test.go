@@ -20,12 +20,13 @@ func TestTimesInWords(t *testing.T) {
 	for word, want := range map[string]time.Duration{
 		"now": 0, "just now": 0, "+1h": time.Hour, "in 1h30m": 90 * time.Minute, "+2d": 48 * time.Hour, "in 4d3h": 99 * time.Hour,
 		"-5s": -5 * time.Second, "1.5s ago": -1500 * time.Millisecond, "2030-01-31T14:00:00+01:00": time.Hour, "2030-01-31t12:00:00.5z": time.Second / 2,
+		"+1.5d": 36 * time.Hour, "0.5d ago": -12 * time.Hour, "2030-01-31 14:00:00+01:00": time.Hour, "2030-01-31 12:00:01.000000000-00:00": time.Second,
 	} {
 		if got, is := ParseTime(word, now); !is || got.Sub(now) != want {
 			t.Errorf("%s is %v, %t; want now + %v", word, got, is, want)
 		}
 	}
-	for _, word := range []string{"", "0", "+0", "-0", "-1", "+3600", "1h", "in", "+-1h", "in 1h ago", "+1d5", "+1d.5", "+1d0", "+999999d", "2030-01-31", "2030-01-31T12:00:00"} {
+	for _, word := range []string{"", "0", "+0", "-0", "-1", "+3600", "1h", "in", "+-1h", "in 1h ago", "+1d5", "+1d.5", "in +1d", "2030-01-31 12:00:00", "2030-01-31 12:00:00 01:00", "+999999d", "2030-01-31", "2030-01-31T12:00:00"} {
 		if got, is := ParseTime(word, now); is {
 			t.Errorf("%q is taken for %v", word, got)
 		}
@@ -39,6 +40,9 @@ func TestTimesAreLeftToTheAgent(t *testing.T) {
 	}{
 		{banLayout(), "until=in 1h action=0x01010101", "0x0101010100000000 value[4:8]=in 1h"},
 		{banLayout(), "{until: 2030-01-31T12:00:00Z}", "0x0000000000000000 value[4:8]=2030-01-31T12:00:00Z"},
+		{banLayout(), "until=2030-01-31 12:00:00+01:00 action=0", "0x0000000000000000 value[4:8]=2030-01-31 12:00:00+01:00"},
+		{layout.Layout{}, "2030-01-31 12:00:00+01:00", "0x0000000000000000 value[0:8]=2030-01-31 12:00:00+01:00"},
+		{layout.Layout{}, "value[4:8]=2030-01-31 12:00:00+01:00", "0x0000000000000000 value[4:8]=2030-01-31 12:00:00+01:00"},
 		{banLayout(), "until=0x01010101", "0x0000000001010101"},
 		{layout.Layout{}, "+1h", "0x0000000000000000 value[0:8]=+1h"},
 		{layout.Layout{}, "value[0:4]=now, value[4:8]=1h ago", "0x0000000000000000 value[0:4]=now value[4:8]=1h ago"},
