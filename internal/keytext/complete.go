@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -69,6 +70,9 @@ func explainAddress(text string) error {
 	if strings.ContainsAny(text, "\t,|") && !strings.ContainsAny(text, "={") {
 		return errors.New("this looks like a row of a table: choose the column of the keys with 'load --column'")
 	}
+	if filter := addressFilter(text); filter != "" {
+		return fmt.Errorf("this looks like a row of another tool's table: extract the keys, such as with awk '%s'", filter)
+	}
 	if !strings.Contains(first, ".") || strings.Trim(first, "0123456789.") != "" {
 		return nil
 	}
@@ -76,6 +80,29 @@ func explainAddress(text string) error {
 		return errors.New("the address has leading zeros, which some programs read as octal: remove them")
 	}
 	return errors.New("this is no IPv4 address: want four numbers up to 255, such as 192.0.2.1")
+}
+
+// namedWord matches a word such as key=192.0.2.1 in HAProxy's 'show table'.
+var namedWord = regexp.MustCompile(`^(\w+=)?(.*)`)
+
+// addressFilter returns an awk program that prints the first address of rows like this one. It
+// returns "" if the row has no address after its first word, or begins like the members of a struct.
+func addressFilter(row string) string {
+	words := strings.Fields(row)
+	if len(words) < 2 || strings.ContainsAny(words[0], "={") {
+		return ""
+	}
+	for i, word := range words {
+		parts := namedWord.FindStringSubmatch(word)
+		switch name, value := parts[1], parts[2]; {
+		case !ParsePrefix(value).IsValid():
+		case name == "":
+			return fmt.Sprintf("!/^#/ {print $%d}", i+1)
+		default:
+			return fmt.Sprintf(`sub(/^%s/, "", $%d) {print $%[2]d}`, name, i+1)
+		}
+	}
+	return ""
 }
 
 // ParsePrefix parses an IP address with or without a prefix length, and returns an invalid Prefix
