@@ -63,6 +63,7 @@ func (m *hostMap) applyAll(ops []Op) {
 			ops = ops[1:]
 			continue
 		}
+		m.shortage.pauses = 0
 		n := m.runLength(ops)
 		if spreads && !ops[0].Delete {
 			n = m.spreader.step(n)
@@ -124,9 +125,7 @@ func (m *hostMap) applyRun(ops []Op) {
 			}
 		}
 		switch {
-		case transient(err) && tries < busyTries:
-			pauseBusy(tries)
-			tries++
+		case m.awaitRetry(err, &tries):
 			continue
 		case errors.Is(err, unix.EINVAL), errors.Is(err, errNotSupp):
 			// Either the kernel has no batch operation for this map, or it
@@ -160,15 +159,13 @@ func (m *hostMap) applySingly(ops []Op) {
 		if op.IfAbsent {
 			flags |= unix.BPF_NOEXIST
 		}
-		var err error
-		for tries := 0; ; tries++ {
-			err = m.write(m.m.FD(), m.kernelOp(*op), flags)
-			if !transient(err) || tries == busyTries {
+		for tries := 0; ; {
+			err := m.write(m.m.FD(), m.kernelOp(*op), flags)
+			if !m.awaitRetry(err, &tries) {
+				m.finish(op, err)
 				break
 			}
-			pauseBusy(tries)
 		}
-		m.finish(op, err)
 	}
 }
 

@@ -223,7 +223,7 @@ func (m *hostMap) applyKeeping(ops []Op) {
 // insert writes the one op, whose key was absent. If a program inserts the key
 // first, insert writes its element in place.
 func (m *hostMap) insert(op []Op) {
-	for tries := 0; ; tries++ {
+	for tries := 0; ; {
 		err := m.write(m.m.FD(), op[0], updateNew|m.lock)
 		if errors.Is(err, unix.EEXIST) {
 			var absent []int
@@ -231,11 +231,10 @@ func (m *hostMap) insert(op []Op) {
 				err = unix.EBUSY // it was deleted again
 			}
 		}
-		if !transient(err) || tries == busyTries {
+		if !m.awaitRetry(err, &tries) {
 			op[0].Err = m.outcome(op[0], err)
 			return
 		}
-		pauseBusy(tries)
 	}
 }
 

@@ -47,6 +47,7 @@ type hostMap struct {
 	scanned atomic.Int64 // The latest complete Scan of a hash map has read this many elements.
 
 	spreader *spreader // nil unless each CPU has its own LRU list
+	shortage shortage
 
 	// mu is held for reading during each bpf(2) call on m. Otherwise Close
 	// could release the file descriptor, and its number could get another

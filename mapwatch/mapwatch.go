@@ -134,7 +134,8 @@ type Map interface {
 
 	// Apply writes ops in order and sets each Op.Err. It blocks until all are
 	// done, uses batches where the kernel has them, and retries a few times
-	// after ErrBusy. Deleting an absent key succeeds.
+	// after ErrBusy. It waits some 2 s for the kernel to refill its reserve of
+	// per-CPU memory. Deleting an absent key succeeds.
 	//
 	// The hooks recognise these writes as ours, so they never come back as a
 	// Change. If an LRU hash map evicts a key to make room, that comes back as
