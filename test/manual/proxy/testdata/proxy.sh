@@ -107,3 +107,29 @@ await want 403 "${reader[@]}" $rules/entries 2>/dev/null
 grep -q -- '--operator www-data' /run/answer.log
 want 403 "${writer[@]}" $rules/put -d "$entry"
 for path in / /metrics /v1/status; do want 200 "${reader[@]}" "$path"; done
+
+# restart_nginx ends all workers, because after a reload an old one may still take a request.
+restart_nginx() {
+	on lb-1 "nginx -s stop"
+	await on lb-1 "test ! -e /run/nginx.pid"
+	on lb-1 nginx
+}
+echo 'operator: [www-data]' >>/run/agent.yaml
+kill -HUP "$(</run/agent.pid)"
+await want 200 "${reader[@]}" $rules/entries 2>/dev/null
+
+# A load arrives although the agent does not read it for longer than nginx's default, which is 1 s
+# here. The body is larger than the buffers of the sockets.
+echo 'proxy_send_timeout 1s;' >/run/nginx/conf.d/default-timeout.conf
+restart_nginx
+for n in {1..100}; do printf '{"key": "198.51.100.%d", "value": {"port": 80}}%200000s\n' "$n" ''; done >/run/rules.json
+kill -STOP "$(</run/agent.pid)"
+(sleep 4; kill -CONT "$(</run/agent.pid)") &
+want 200 "${writer[@]}" "$rules/load?typed=1&wait=1m" --data-binary @/run/rules.json
+
+# A timeout of nginx is no 504, which would say that the write was made.
+sed -i 's/21m/1s/' /run/nginx/conf.d/mapgossip-write.conf
+restart_nginx
+kill -STOP "$(</run/agent.pid)"
+want 502 "${writer[@]}" $rules/put -d "$entry"
+kill -CONT "$(</run/agent.pid)"
