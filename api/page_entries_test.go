@@ -154,3 +154,18 @@ func TestPageForOperators(t *testing.T) {
 	p.says("#story-verdict", remedy)
 	p.quiet(origin, "403 (Forbidden)")
 }
+
+// unfilledNode has maps that are not filled.
+type unfilledNode struct{ *node.Node }
+
+func (unfilledNode) Unfilled(context.Context, string) (string, error) { return "no seed answers", nil }
+
+func TestPageOfUnfilledMap(t *testing.T) {
+	a := wellFake()
+	a.maps = newMux(unfilledNode{flowsNode(t, 3)}, nil)
+	origin, _ := serveFake(t, a, "127.0.0.1:0")
+	p := openTab(t, chromium(t), screens()[0], origin)
+	p.follow("#maps a", "flows")
+	p.says("#found.bad", "map flows is not filled yet")
+	p.says("#entries tbody tr:first-child th", "10.0.0.0")
+}

@@ -101,25 +101,33 @@ func TestSurvivorReportsDuplicateName(t *testing.T) {
 	})
 }
 
-func TestListingOfUnfilledMapWarns(t *testing.T) {
+func TestListingOfUnfilledMapFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, nodetest.LAN)
 		seed := r.PrepareHost(0)
 		b := r.StartHost(1)
-		wantWarning := func(want bool) {
+		want := func(path string, code int, warns bool) {
 			t.Helper()
-			nodetest.Pass(time.Minute)
-			for _, path := range []string{"/v1/maps/flows/entries", "/v1/maps/flows/search"} {
-				answer := get(b.Member, path)
-				warning := answer.Header().Get(inspect.WarningHeader)
-				if answer.Code != 200 || strings.Contains(warning, "not filled yet") != want {
-					t.Errorf("%s answers %d with the warning %q", path, answer.Code, warning)
-				}
+			answer := get(b.Member, "/v1/maps/"+path)
+			warning := answer.Header().Get(inspect.WarningHeader)
+			if answer.Code != code || strings.Contains(warning, "not filled yet") != warns {
+				t.Errorf("%s answers %d with the warning %q: %s", path, answer.Code, warning, answer.Body)
 			}
 		}
-		wantWarning(true)
+		listings := []string{"flows/entries?", "flows/entries?array=1&typed=1&", "flows/entries?force=0&", "flows/search?"}
+		nodetest.Pass(time.Minute)
+		for _, path := range listings {
+			want(path, http.StatusServiceUnavailable, false)
+		}
+		want("flows/entries?force=1", http.StatusOK, true)
+		want("flows/search?force=1", http.StatusOK, true)
+		want("flows/entries?force=yes", http.StatusBadRequest, false)
+		want("none/entries", http.StatusNotFound, false)
 		seed.Up()
-		wantWarning(false)
+		nodetest.Pass(time.Minute)
+		for _, path := range append(listings, "flows/entries?force=1") {
+			want(path, http.StatusOK, false)
+		}
 	})
 }
 

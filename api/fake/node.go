@@ -59,7 +59,7 @@ func (f Node) StatusWithin(_ context.Context, age time.Duration) (node.Status, e
 func (f Node) Flush(context.Context) error { return f.Err }
 
 // Unfilled reports every map as filled.
-func (f Node) Unfilled(string) string { return "" }
+func (f Node) Unfilled(context.Context, string) (string, error) { return "", nil }
 
 // known returns an error for any map other than flows.
 func (f Node) known(mapName string) error {

@@ -43,16 +43,20 @@ export class Entries {
     byID('entries').setAttribute('aria-busy', 'true');
     this.#say('Searching …');
     this.#describe(map);
-    let page = null, failure;
+    let page = null, unfilled, failure;
     try {
-      page = await (await ask(`${mapPath(map)}/search?${query({q, writer, tombstones, after, before})}`, request.signal)).json();
+      const answer = await ask(`${mapPath(map)}/search?${query({q, writer, tombstones, after, before, force: '1'})}`, request.signal);
+      unfilled = answer.headers.get('Mapgossip-Warning');
+      page = await answer.json();
     } catch (error) {
       failure = error;
     }
     if (request.signal.aborted) return;
     byID('entries').removeAttribute('aria-busy');
     this.#take(page);
-    this.#say(page ? `${summary(page, q || writer)} Read at ${clock(this.#now(), this.#now())}.` : refusal(failure), !page);
+    if (!page) return this.#say(refusal(failure), true);
+    const found = `${summary(page, q || writer)} Read at ${clock(this.#now(), this.#now())}.`;
+    this.#say(unfilled ? `${found} But ${unfilled}.` : found, Boolean(unfilled));
   }
 
   #say(text, failed = false) {

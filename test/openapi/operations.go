@@ -20,7 +20,10 @@ Later releases may add members to any answer. Each path that begins with /v1/ al
 const anyValue = `A key or a value of the map, by its type: /v1/maps/{name} has the types. A struct is an object. ` +
 	`An integer of more than 32 bits is a decimal string. Without a type, it is a string of 0x and the bytes in hex.`
 
-const unfilled = " The header " + inspect.WarningHeader + " says if the map is not filled yet."
+const (
+	warnsUnfilled = " The header " + inspect.WarningHeader + " says if the map is not filled yet."
+	failsUnfilled = " The status is 503 while the map is not filled."
+)
 
 // These are the media types of bodies.
 const (
@@ -86,6 +89,7 @@ func operations() map[string]operation {
 		times      = parameter{"times", text, "With typed, the value rfc3339 prints time fields as dates, which are valid on every host."}
 		keys       = parameter{"key", repeated, "Only the keys that match one of these texts."}
 		tombstones = parameter{"tombstones", boolean, "Include deleted keys."}
+		force      = parameter{"force", boolean, "Answer with what this host has, even if that is not all." + warnsUnfilled}
 		key        = parameter{"key", text, "The key as a text, in place of a body."}
 		wait       = parameter{"wait", text, "Answer when all members have the write, or with 504 after this duration, such as 10s. At most 10m."}
 		counters   = parameter{"counters", boolean, "Also set the count fields."}
@@ -134,17 +138,17 @@ func operations() map[string]operation {
 
 		"/v1/maps":        {id: "listMaps", summary: "The replicated maps.", answer: object(api.Maps{})},
 		"/v1/maps/{name}": {id: "getMap", summary: "One map, with the types of its keys and values.", answer: object(api.Map{})},
-		"/v1/maps/{name}/entries": {id: "listEntries", summary: "The entries of a map, in no order." + unfilled,
-			query: []parameter{typed, times, array, keys, tombstones}, answer: content{jsonType: {[]node.Entry{}, []inspect.TypedEntry{}}, linesType: {node.Entry{}, inspect.TypedEntry{}, api.Error{}}}},
+		"/v1/maps/{name}/entries": {id: "listEntries", summary: "The entries of a map, in no order." + failsUnfilled,
+			query: []parameter{typed, times, array, keys, tombstones, force}, answer: content{jsonType: {[]node.Entry{}, []inspect.TypedEntry{}}, linesType: {node.Entry{}, inspect.TypedEntry{}, api.Error{}}}},
 		"/v1/maps/{name}/entries/{key}": {id: "getEntry", summary: "One entry. A deleted key answers 200 with deleted set, while its tombstone lasts.",
 			query: []parameter{typed, times}, answer: entry},
 		"/v1/maps/{name}/entries/{key}/{bits}":         {id: "getPrefixEntry", summary: "The entry of a prefix.", query: []parameter{typed, times}, answer: entry},
 		"/v1/maps/{name}/entries/{key}/members":        {id: "getCopies", summary: "What each member has of a key.", answer: object(api.Copies{})},
 		"/v1/maps/{name}/entries/{key}/{bits}/members": {id: "getPrefixCopies", summary: "What each member has of a prefix.", answer: object(api.Copies{})},
-		"/v1/maps/{name}/search": {id: "searchEntries", summary: "One page of the entries, sorted by key." + unfilled, answer: object(status.Page{}, inspect.TypedPage{}),
-			query: []parameter{typed, times, {"q", text, "An address or field=value that the entries must have."}, {"writer", text, "Only entries that this member wrote."}, tombstones,
+		"/v1/maps/{name}/search": {id: "searchEntries", summary: "One page of the entries, sorted by key." + failsUnfilled, answer: object(status.Page{}, inspect.TypedPage{}),
+			query: []parameter{typed, times, {"q", text, "An address or field=value that the entries must have."}, {"writer", text, "Only entries that this member wrote."}, tombstones, force,
 				{"limit", number, "The size of the page: 1 to 1000, by default 50."}, {"after", text, "The member next of another page."}, {"before", text, "The member previous of another page."}}},
-		"/v1/maps/{name}/watch": {id: "watch", summary: "Server-sent events: change (Change, TypedChange), and end (Error). With present, also entry (Entry, TypedEntry), listed (Listed) and lost (Lost)." + unfilled,
+		"/v1/maps/{name}/watch": {id: "watch", summary: "Server-sent events: change (Change, TypedChange), and end (Error). With present, also entry (Entry, TypedEntry), listed (Listed) and lost (Lost)." + warnsUnfilled,
 			query:  []parameter{typed, times, keys, {"present", boolean, "Begin with the present entries."}},
 			answer: content{eventsType: {node.Change{}, inspect.TypedChange{}, node.Entry{}, inspect.TypedEntry{}, inspect.Listed{}, inspect.Lost{}, api.Error{}}}},
 		"/v1/maps/{name}/diff": {id: "diff", summary: "The keys of which another member has something else.",
