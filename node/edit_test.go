@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/netip"
 	"regexp"
 	"slices"
 	"strings"
@@ -458,4 +459,30 @@ func TestProfileSuppliesValue(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A feed must not cut a member off, but an operator may put an allow rule, and renew or restore it.
+func TestWriteThatCoversMember(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := nodetest.New(t, 1, nodetest.LAN)
+		a := r.Start(r.Prepare(0, mapwatch.Shape{KeyBytes: 4, ValueBytes: 1}))
+		nodetest.Pass(15 * time.Second)
+		own := netip.MustParseAddrPort(a.Members()[0].Addr).Addr().String()
+		load := func(file, value string) (node.WriteReport, error) {
+			return a.Load(t.Context(), "flows", strings.NewReader(file), node.LoadOptions{Value: value})
+		}
+		const covers = "covers the address of a member"
+		wrote(t, covers)(load("192.0.2.1\n"+own, "01"))
+		wrote(t, "added=1")(load(`{"key": "`+own+`", "value": 2, "node": "a", "time": "2000-01-01T00:00:00Z"}`, ""))
+		report, err := a.Put(t.Context(), "flows", own, "01")
+		if err != nil || report.Changed != 1 || !strings.Contains(report.Warnings, covers) {
+			t.Errorf("put: %+v, %v", report, err)
+		}
+		wrote(t, "added=1 renewed=1")(load("192.0.2.1\n::ffff:"+own, "01"))
+		wrote(t, covers)(load(own, "02"))
+		key, err := a.ParseKey(t.Context(), "flows", "::ffff:192.0.2.1")
+		if err != nil || string(key) != "\xc0\x00\x02\x01" {
+			t.Errorf("a lookup has the key %x, %v", key, err)
+		}
+	})
 }

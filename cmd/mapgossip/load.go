@@ -97,9 +97,9 @@ func (c *call) exceptions() (string, error) {
 			if err != nil {
 				return "", fmt.Errorf("--except %q: %w: want an address, a prefix, the word members, or a file of these", word, err)
 			}
-			for line := range strings.Lines(string(text)) {
+			for _, line := range textfile.Lines(string(text)) {
 				line, _, _ = strings.Cut(strings.ReplaceAll(line, ";", "#"), "#")
-				for _, item := range strings.Fields(strings.ReplaceAll(line, ",", " ")) {
+				for _, item := range strings.FieldsFunc(line, func(r rune) bool { return r == ',' || textfile.IsInvisible(r) }) {
 					if item != "members" && !keytext.ParsePrefix(item).IsValid() {
 						return "", fmt.Errorf("--except: the file %s has %q: want addresses and prefixes, and # before a comment", word, keytext.Shorten(item))
 					}

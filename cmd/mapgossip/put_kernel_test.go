@@ -207,7 +207,7 @@ func TestHostsMayDifferInForms(t *testing.T) {
 		{"put", "rules", "dst_port=22", "action=1"}, {"put", "rules", "0x0001", "port=22", "until=now"}, {"get", "rules", "dst_port=22"},
 		{"load", "rules", writeFile(t, "dst_port=22\n", 0o600), "--value", "action=1"}, {"delete", "rules", "dst_port=22"},
 	} {
-		if r := invoke(t, nil, append(args, "--http", plain.at)...); strings.Count(r.stderr, "byte order") != 1 && !isBigEndian {
+		if r := invoke(t, nil, append(args, "--http", plain.http)...); strings.Count(r.stderr, "byte order") != 1 && !isBigEndian {
 			t.Errorf("%q without forms: %+v", args, r)
 		}
 	}

@@ -35,6 +35,10 @@ func (c *Source) readEnvironment() {
 		if c.flags.Name() == "status" && (f.Name == "members" || f.Name == "map") {
 			return
 		}
+		// Scripts set MAPGOSSIP_FORCE for 'load', and that must not make them save a part of a map.
+		if f.Name == "force" && slices.Contains([]string{"dump", "get"}, c.flags.Name()) {
+			return
+		}
 		// A loader that inherited MAPGOSSIP_PROGRAM would wait for its own program.
 		if c.flags.Name() == "status" && f.Name == "program" {
 			return

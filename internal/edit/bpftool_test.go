@@ -36,7 +36,7 @@ func TestBpftoolElements(t *testing.T) {
 		{`[{"key":["0x01","0x00","0x00","0x00"],"value":["0x22"],"formatted":{"key":1,"value":{"x":(unsupported-kind}}}]`, "entry 1: bpftool writes invalid JSON"},
 		{bpftoolOf(perCPU(make([]byte, maxLineBytes/20)...)), "entry 1: a file may have"},
 	} {
-		if got := parsed(t, hash4, c.file, ""); !strings.HasPrefix(got, c.want) {
+		if got := parsed(t, hash4, c.file, ""); !strings.HasPrefix(strings.TrimPrefix(got, "line 1: "), c.want) {
 			t.Errorf("%.200q: got %s, want %s", c.file, got, c.want)
 		}
 	}

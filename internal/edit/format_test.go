@@ -151,9 +151,9 @@ func TestBrokenUpload(t *testing.T) {
 func TestLimits(t *testing.T) {
 	for name, approach := range map[string]func(*lines){
 		"lines": func(in *lines) { in.number = maxLines },
-		"bytes": func(in *lines) { in.bytes = MaxBytes },
+		"bytes": func(in *lines) { in.file.N = 1 },
 	} {
-		in := newLines(t.Context(), strings.NewReader(strings.Repeat("#\n", blockBytes)))
+		in := newLines(t.Context(), strings.NewReader(strings.Repeat("#\n", 2*blockBytes)))
 		approach(in)
 		for more := true; more; {
 			_, more = in.next()
