@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -456,6 +457,7 @@ func TestChangedExpiresIsRefused(t *testing.T) {
 			}
 			wantDoubt(t, a, m+"/put "+strings.Replace(typed, `"expires":"20`, `"expires":"21`, 1), "no lifetime")
 			wantDoubt(t, a, m+"/load "+strings.Replace(withoutTime, `"expires":"20`, `"expires":"21`, 1), "no lifetime")
+			wantDoubt(t, a, m+"/load "+strings.Replace(dump, `"deleted":false`, `"deleted":true`, 1), "does not delete")
 			for _, ofOtherLifetime := range []string{typed, dump} {
 				wantDoubt(t, a, m+"/load "+strings.Replace(ofOtherLifetime, `"expires":"20`, `"expires":"21`, 1), "")
 			}
@@ -505,6 +507,35 @@ func TestIgnoredPartsAreRefused(t *testing.T) {
 		wantWarning(t, a, m+"/load "+listing, "")
 		if content := a.Map.Content(); len(content) != 1 {
 			t.Errorf("the map has %v", content)
+		}
+	})
+}
+
+func TestPortsInJSON(t *testing.T) {
+	if binary.NativeEndian.Uint16([]byte{0, 1}) == 1 {
+		t.Skip("host order is network order")
+	}
+	synctest.Test(t, func(t *testing.T) {
+		u16 := layout.Layout{Kind: layout.Int, Bytes: 2}
+		with := func(name string) layout.Layout {
+			return layout.Layout{Kind: layout.Struct, Bytes: 4, Fields: []layout.Field{{Name: name, Layout: u16}, {Name: "n", Offset: 16, Layout: u16}}}
+		}
+		rig := nodetest.New(t, 1, nodetest.LAN)
+		config, kernel, rules := rig.Prepare(0, mapwatch.Shape{KeyBytes: 4, ValueBytes: 4})
+		rules.SetLayouts(with("sport"), with("dport"))
+		a := rig.Start(config, kernel, rules)
+		pass(time.Minute)
+		m := "/v1/maps/" + config.Maps[0].Name
+		for _, c := range []struct{ request, doubt string }{
+			{`/put {"key": {"sport": 22, "n": 0}, "value": {"n": 1}}`, "byte order of sport"},
+			{`/delete {"key": {"sport": 23, "n": 0}}`, "byte order of sport"},
+			{`/put {"key": {"sport": "htons(80)", "n": 0}, "value": {"dport": "htons(443)"}}`, ""},
+			{`/put {"key": {"sport": 20480, "n": 0}, "value": {"dport": 47873, "n": 1}}`, ""}, // A read has these numbers.
+			{`/load {"key": {"sport": 20480, "n": 0}, "value": {"dport": 443}}`, "byte order of dport"},
+			{`/load?delete=1 {"key": {"sport": 20480, "n": 0}}`, ""},
+			{`/load {"key": {"sport": 7, "n": 0}, "value": {"dport": 443}, "node": "a", "time": "2000-01-01T00:00:00Z"}`, ""},
+		} {
+			wantDoubt(t, a, m+c.request, c.doubt)
 		}
 	})
 }

@@ -19,8 +19,8 @@ import (
 // counters has sums but no live entry.
 
 const (
-	doubtCounter keytext.Doubt = "a write leaves count fields alone: add --counters to set them, or give only the other members"
-	doubtWindow  keytext.Doubt = "'count since' fields cannot be set, because each host's program starts its own windows: give only the other members"
+	doubtCounter keytext.Doubt = "a write leaves count fields alone: add --counters to set them, or leave them out"
+	doubtWindow  keytext.Doubt = "'count since' fields cannot be set, because each host's program starts its own windows: leave them out"
 )
 
 // counters returns the places of the map's count fields.
@@ -60,9 +60,10 @@ func (m *Map) checkCounters() error {
 }
 
 // noteCounters checks the counters in the value that was added last, which the write leaves alone.
-// Each number that the input gives must equal its sum, as a zero does for a new key.
+// Each number that the input gives must equal its sum, as a zero does for a new key, unless a read
+// has returned the entry.
 func (l *list) noteCounters(value []byte, line int) {
-	if l.setsCounters || len(value) == 0 || len(l.counters) == 0 || l.wasRead() {
+	if l.setsCounters || len(value) == 0 || len(l.counters) == 0 {
 		return
 	}
 	// Hex has a zero for each counter that it omits. But a value of all zeros is how people type a reset.
@@ -71,6 +72,12 @@ func (l *list) noteCounters(value []byte, line int) {
 	for i, c := range l.counters {
 		number := c.Load(value)
 		isNamed := l.given != nil && c.Load(l.given) != 0
+		if l.wasRead() {
+			if l.isDump && number != 0 {
+				l.noteLeftOut(memberName(c.At, c.Bytes, &l.format.Value))
+			}
+			continue
+		}
 		if number == 0 && !isNamed && !isReset {
 			continue
 		}

@@ -70,8 +70,9 @@ func TestDoubtfulInputIsRefused(t *testing.T) {
 		{"u64", "0x0000000000000001", "", "the bytes are 00:00:00:00:00:00:00:01", []string{"00:00:00:00:00:00:00:01"}},
 		{"4 bytes", "10000000", "", "the number is 0x80969800, the bytes are 0x10000000", []string{"0x80969800", "0x10000000", "7", "01000000"}},
 		{"2 bytes", "443", "", "in network order 0x01bb, in host order 0xbb01", []string{"0x01bb", "0xbb01", "0"}},
+		{"2 bytes", "8080", "", "in network order 0x1f90, in host order 0x901f", nil},
 		{"u16", "1f90\n8080", "", "other keys of the list are hex", []string{"22\n8080"}},
-		{"flow", "saddr=1,sport=0,dport=443", "", "htons(PORT)", []string{"saddr=1,sport=0,dport=htons(443)"}},
+		{"flow", "saddr=1,sport=0,dport=443", "", "htons(PORT)", []string{"saddr=::ffff:10.0.0.1,sport=0,dport=htons(443)"}},
 		{"string", "<html>", "", "each line would be a key", nil},
 	} {
 		f := doubtFormats()[c.format]

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/inspect"
 	"github.com/mapgossip/mapgossip/internal/keytext"
 )
 
@@ -23,7 +24,8 @@ type dumpedEntry struct {
 	SharedValue  string `json:"shared_value"`
 	SharedFields string `json:"shared_fields"`
 
-	Time dumpedTime `json:"time"`
+	Time    dumpedTime `json:"time"`
+	Expires dumpedTime `json:"expires"`
 	savedVersion
 }
 
@@ -57,8 +59,12 @@ func (l *list) addDumpedJSON(text []byte, fingerprint string, line int) error {
 		return damagedDump(err)
 	}
 	if e.Deleted {
+		if e.Value != "" {
+			l.noteDeleted(json.RawMessage(e.Key), line)
+		}
 		return nil
 	}
+	l.source = &inspect.TypedEntry{Node: e.Node, Time: time.Time(e.Time), Expires: time.Time(e.Expires)}
 	if err := l.addDumped(&e, fingerprint, line); err != nil {
 		if !bytes.Contains(text, []byte(`"map"`)) {
 			err = fmt.Errorf("%w; if the file is typed JSON, add --typed (typed=1)", err)
@@ -71,6 +77,7 @@ func (l *list) addDumpedJSON(text []byte, fingerprint string, line int) error {
 	if err := l.noteVersion(e.savedVersion, time.Time(e.Time)); err != nil {
 		return fmt.Errorf("key %q: %w", keytext.Shorten(e.Key), err)
 	}
+	l.noteExpires(line)
 	return nil
 }
 

@@ -97,7 +97,8 @@ func (m *Map) Put(ctx context.Context, key, value string, o Options) (Report, er
 		return Report{}, m.badInput(err)
 	}
 	if l.source != nil {
-		l.noteExpires(l.source, 0)
+		l.noteExpires(0)
+		l.notePorts(0)
 	}
 	return m.write(ctx, l, Options{})
 }
@@ -117,8 +118,12 @@ func (m *Map) listFor(o Options) (*list, error) {
 // its way.
 func (m *Map) Delete(ctx context.Context, key string) (Report, error) {
 	l := newList(&m.Format)
+	l.source = sourceOf(ctx)
 	if err := l.addText(key, nil, 0); err != nil {
 		return Report{}, m.badInput(err)
+	}
+	if l.source != nil {
+		l.notePorts(0)
 	}
 	return m.write(ctx, l, Options{})
 }

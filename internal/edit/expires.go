@@ -3,7 +3,6 @@ package edit
 import (
 	"time"
 
-	"github.com/mapgossip/mapgossip/internal/inspect"
 	"github.com/mapgossip/mapgossip/internal/keytext"
 )
 
@@ -13,7 +12,8 @@ const doubtExpires keytext.Doubt = `an entry has no lifetime of its own: leave "
 const expiresSlack = time.Second
 
 // noteExpires checks that "expires" of the entry that was added last is what a read has returned.
-func (l *list) noteExpires(e *inspect.TypedEntry, line int) {
+func (l *list) noteExpires(line int) {
+	e := l.source
 	expires := e.Expires
 	if expires.IsZero() || l.expiresAt(expires, e.Time, l.valueAt(l.last)) {
 		return

@@ -39,7 +39,7 @@ type list struct {
 	otherFamily, excepted int
 	expanded              int // expanded counts the keys that prefixes stand for, beyond one for each line.
 	spellings             spellings
-	leftOut               []string // leftOut names the struct members of a dump that the map lacks.
+	leftOut               []string // leftOut names the struct members of a dump that are not loaded.
 
 	members, except prefixSet
 	wide            widePrefixes

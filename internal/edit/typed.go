@@ -49,7 +49,7 @@ func DecodeEntry(body io.Reader) (inspect.TypedEntry, error) {
 
 type sourceKey struct{}
 
-// WithSource returns a context for the Put of texts that were made from this entry in JSON. The entry
+// WithSource returns a context for the Put or Delete of texts that were made from this entry in JSON. The entry
 // shows what the texts cannot: which members it names, and whether a read has returned it.
 func WithSource(ctx context.Context, e *inspect.TypedEntry) context.Context {
 	return context.WithValue(ctx, sourceKey{}, e)
@@ -119,7 +119,8 @@ func (r *typedReader) add(text []byte, line int) error {
 	if err := r.addKey(key, &c.TypedEntry, value, line); err != nil {
 		return err
 	}
-	r.noteExpires(r.source, line)
+	r.noteExpires(line)
+	r.notePorts(line)
 	return nil
 }
 
@@ -128,6 +129,7 @@ func (r *typedReader) addDelete(key keytext.Input, e *inspect.TypedEntry, line i
 	if err := r.addKey(key, e, nil, line); err != nil {
 		return err
 	}
+	r.notePorts(line)
 	most := r.format.Shape.MaxEntries
 	if r.len() > most {
 		return fmt.Errorf("the batch has more keys than the map's max_entries of %d: split it", most)

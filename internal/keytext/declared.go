@@ -193,7 +193,7 @@ func (d Declaration) Append(dst []byte, text string, shape *mapwatch.Shape, by *
 		return nil, "", d.refusal(text)
 	case err != nil:
 		return nil, "", err
-	case untyped && shape.KeyBytes == 2 && longer[len(dst)] != longer[len(dst)+1]:
+	case d.Kind == "" && mayBePort(text, longer[len(dst):], by):
 		return longer, doubtPort, nil
 	case d.Kind == "" && strings.HasPrefix(text, "{") && by.Format(longer[len(dst):]) == text: // A dump has printed it.
 		return longer, "", nil

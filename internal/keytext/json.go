@@ -117,6 +117,17 @@ func (t *Types) parseKey(input json.RawMessage) (Input, error) {
 	return in, CheckRange(in.Bytes, &t.Shape)
 }
 
+// OfKeyJSON returns a doubt if a key in JSON has a number for a port whose byte order is open, or else "".
+func (d Declaration) OfKeyJSON(input json.RawMessage, shape *mapwatch.Shape, by *layout.Layout) Doubt {
+	if input[0] == '{' {
+		return OfPorts(string(input), by)
+	}
+	if d.Kind == "" && mayBePort(string(input), Decimal(string(input), shape.KeyBytes), by) {
+		return doubtPort
+	}
+	return ""
+}
+
 // ParseValue reads a value from a JSON value without blanks around it. Members that the input omits
 // are zero. For a missing value, the result is the empty text. With times in words, it is a text for
 // TimedValue.

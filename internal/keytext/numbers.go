@@ -91,11 +91,11 @@ func Name(what, text string, read []byte, by *layout.Layout) string {
 	if address := ParsePrefix(text).Addr().Unmap(); address.Is4() && IsNumber(by) {
 		return fmt.Sprintf("%s (in network order %s, in host order 'ntohl(%s)')", name, spell(address.AsSlice(), by), address)
 	}
+	if port, err := strconv.ParseUint(text, 10, 16); err == nil && what == "key" && len(read) == 2 && !by.Known() {
+		return fmt.Sprintf("%s (in network order 0x%04x, in host order %#x)", name, port, appendNative(nil, port, 2))
+	}
 	if n, differs := otherNumber(text, read, by); differs {
 		return fmt.Sprintf("%s (the number is %s, the bytes are %s)", name, spellNumber(n, len(read), by), spell(read, by))
-	}
-	if port, err := strconv.ParseUint(text, 10, 16); err == nil && len(read) == 2 && !by.Known() {
-		return fmt.Sprintf("%s (in network order 0x%04x, in host order %#x)", name, port, read)
 	}
 	return name
 }
@@ -118,6 +118,16 @@ func spellNumber(n uint64, size int, by *layout.Layout) string {
 		slices.Reverse(b)
 	}
 	return spell(b, by)
+}
+
+// mayBePort reports whether a text is a decimal number for a key of two bytes without a type, and
+// its readings differ.
+func mayBePort(text string, read []byte, by *layout.Layout) bool {
+	number := Decimal(text, 2)
+	if by.Known() || len(read) != 2 || number == nil {
+		return false
+	}
+	return number[0] != number[1] || !slices.Equal(number, read)
 }
 
 // OfPorts returns a doubt if a text gives a number to a member that is named like a port, and

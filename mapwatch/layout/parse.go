@@ -510,8 +510,8 @@ func (p *parser) number(l *Layout, name string, s span) error {
 	if prefix, err := netip.ParsePrefix(token); err == nil && prefix.Addr().Is4() && l.Kind == Int && l.Bytes == 4 {
 		return s.putPrefix(prefix)
 	}
-	if address, err := netip.ParseAddr(token); err == nil && address.Is4() && l.Kind == Int && !l.Signed && l.Bytes == 4 {
-		return s.put(address.AsSlice())
+	if address, err := netip.ParseAddr(token); err == nil && address.Unmap().Is4() && l.Kind == Int && !l.Signed && l.Bytes == 4 {
+		return s.put(address.Unmap().AsSlice())
 	}
 	n, err := l.parseNumber(token, 8*l.Bytes)
 	if err != nil {
@@ -552,6 +552,9 @@ func (p *parser) data(l *Layout, name string, s span) error {
 		return s.putText(l, token)
 	}
 	if address, err := netip.ParseAddr(token); err == nil && (l.Bytes == 4 || l.Bytes == 16) {
+		if l.Bytes == 4 {
+			address = address.Unmap()
+		}
 		if b := address.AsSlice(); len(b) == l.Bytes && address.Zone() == "" {
 			return s.put(b)
 		}

@@ -13,7 +13,7 @@ type WriteReport struct {
 	DryRun      bool   `json:"dry_run"`            // DryRun means that nothing was written.
 	Excepted    int    `json:"excepted,omitempty"` // Excepted counts the lines that LoadOptions.Except has removed or cut.
 	Outdated    int    `json:"outdated,omitempty"` // Outdated counts the entries of an agent's saved dump that have lost to later changes.
-	LeftOut     string `json:"left_out,omitempty"` // LeftOut names the struct members of a dump that the map's types lack, between commas.
+	LeftOut     string `json:"left_out,omitempty"` // LeftOut names the struct members of a dump that were not loaded, between commas: those that the map lacks, and counters without LoadOptions.Counters.
 	Warnings    string `json:"warnings,omitempty"` // Warnings has one line for each warning, such as of members that do not get the write.
 	Partial     bool   `json:"partial,omitempty"`  // Partial means that the load is not complete.
 }
