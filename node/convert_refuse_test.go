@@ -157,7 +157,12 @@ func TestUnconvertibleMapsStayInService(t *testing.T) {
 					// The empty map leaves the dump alone, so a rollback can load it.
 					pin(oldStruct)
 					nodetest.Pass(3 * noticed)
-					h.loadDump(dumpFile, "tenant", node.LoadOptions{})
+					ctx := t.Context()
+					if name == "globals" { // Their dump has only hex, which a load cannot check.
+						ctx = node.Lenient(ctx)
+					}
+					wrote(t, "added=1")(h.Load(ctx, "flows", bytes.NewReader(h.Disk.Files()[dumpFile]), node.LoadOptions{}))
+					nodetest.Pass(noticed)
 					wantColumn(t, "tenant", map[int]uint64{0: 7}, h)
 					h.wantInService(true, "")
 				})

@@ -18,10 +18,7 @@ import (
 // them alone unless it has Options.Counters. In an array, an element whose only nonzero bytes are
 // counters has sums but no live entry.
 
-const (
-	doubtCounter keytext.Doubt = "a write leaves count fields alone: add --counters to set them, or leave them out"
-	doubtWindow  keytext.Doubt = "'count since' fields cannot be set, because each host's program starts its own windows: leave them out"
-)
+const doubtCounter keytext.Doubt = "a write leaves count fields alone: add --counters to set them, or leave them out"
 
 // counters returns the places of the map's count fields.
 func (f *Format) counters() []schema.Counter {
@@ -83,7 +80,7 @@ func (l *list) noteCounters(value []byte, line int) {
 		}
 		l.questions = append(l.questions, func(it Iteration) {
 			if number != l.sumOf(i, it.Counts.Sum(l.key(key))) {
-				l.doubts.add(whyIgnored(l.format.hasWindows()), line, func() string { return counterSubject(c, number, &l.format.Value) })
+				l.doubts.add(doubtCounter, line, func() string { return counterSubject(c, number, &l.format.Value) })
 			}
 		})
 	}
@@ -100,39 +97,19 @@ func (l *list) noteMembers(text string, value []byte) {
 	}
 	l.given = keytext.Given(text, &l.format.Value)
 	// A script must not pass while its keys are new, and fail once they have counted.
-	subject, doubt := namedCounter(l.counters, l.format.hasWindows(), text, value, &l.format.Value)
+	subject, doubt := NamedCounter(l.counters, text, value, &l.format.Value)
 	l.doubts.add(doubt, 0, func() string { return subject })
 }
 
-// NamedCounter returns the doubt about a text that names a counter, or "". It is for a command that
-// sends a value in hex, because the agent lacks its type. fields is that of the map's status.
-func NamedCounter(fields, text string, value []byte, by *layout.Layout) (subject string, _ keytext.Doubt) {
-	var counters []schema.Counter
-	windows := false
-	for _, c := range schema.Describe(fields).Counters {
-		if c.At+c.Bytes <= len(value) {
-			counters = append(counters, c.Counter)
-			windows = windows || c.Since
-		}
-	}
-	return namedCounter(counters, windows, text, value, by)
-}
-
-func namedCounter(counters []schema.Counter, windows bool, text string, value []byte, by *layout.Layout) (subject string, _ keytext.Doubt) {
+// NamedCounter returns the doubt about the text of a value that names one of the counters, or "".
+func NamedCounter(counters []schema.Counter, text string, value []byte, by *layout.Layout) (subject string, _ keytext.Doubt) {
 	given := keytext.Given(text, by)
 	for _, c := range counters {
-		if given != nil && c.Load(given) != 0 {
-			return counterSubject(c, c.Load(value), by), whyIgnored(windows)
+		if c.At+c.Bytes <= len(given) && c.Load(given) != 0 {
+			return counterSubject(c, c.Load(value), by), doubtCounter
 		}
 	}
 	return "", ""
-}
-
-func whyIgnored(hasWindows bool) keytext.Doubt {
-	if hasWindows {
-		return doubtWindow
-	}
-	return doubtCounter
 }
 
 func counterSubject(c schema.Counter, number uint64, by *layout.Layout) string {

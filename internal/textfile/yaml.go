@@ -33,10 +33,11 @@ func ExplainYAML(refusal *yaml.LoadError, text string) (line int, cause error) {
 	return 0, nil
 }
 
-// CheckScalars applies CheckVisible to all names and values of a parsed document, and returns the
+// CheckScalars applies CheckVisible to the unquoted names and values of a parsed document, and returns the
 // first error with its line. A path that ends in a no-break space would name another file.
 func CheckScalars(n *yaml.Node) (line int, err error) {
-	if err := CheckVisible(n.Value); err != nil {
+	isQuoted := n.Style&(yaml.DoubleQuotedStyle|yaml.SingleQuotedStyle) != 0
+	if err := CheckVisible(n.Value); err != nil && !isQuoted {
 		isBlock := n.Style&(yaml.LiteralStyle|yaml.FoldedStyle) != 0
 		for i, text := range Lines(n.Value) {
 			if isBlock && CheckVisible(text) != nil {
