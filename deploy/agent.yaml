@@ -24,7 +24,7 @@ maps:
 #    deletes: newest     # only those of entries that this host wrote last count. Default: all
 #    apply: now          # takeover: on 'mapgossip takeover', for pairs of which one host is active
 #    percpu: same        # per-CPU maps need it. same: rules, which all CPUs have; any: connections
-#    key: ipv4           # or ipv4-host-order, ipv6, prefix, port, port-host-order, mac. Default: none
+#    key: ipv4           # or ipv4-host-order, ipv6, prefix, port, port-host-order, mac, text. Default: none
 #    loader: fresh       # counters of a new map begin at zero. copies: with the old numbers. Default: a guess
 #    idle-timeout: 30m   # the longest time for which your program keeps an idle connection. Default: off
 #    refresh: 20s        # how often an element is sent if only its time and local fields change. Default: off

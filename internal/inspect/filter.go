@@ -64,7 +64,7 @@ func parseFilter(text string, t types) (filter, error) {
 func (t *types) parseTerm(text string) (term, error) {
 	var found term
 	prefix := parseAddress(text)
-	if prefix.IsValid() && !keytext.ParsePrefix(text).IsValid() {
+	if prefix.IsValid() && !keytext.ParsePrefix(text).IsValid() && t.declared.Kind != keytext.Text {
 		text = prefix.String()
 	}
 	keys, err := t.declared.Parse(text, t.shape, t.key)

@@ -24,6 +24,7 @@ const (
 	Port          = "port"
 	PortHostOrder = "port-host-order"
 	MAC           = "mac"
+	Text          = "text"
 )
 
 // Declaration says what the keys of a map are, such as IPv4 addresses or ports. The zero value
@@ -47,7 +48,7 @@ func (d Declaration) Fits(shape *mapwatch.Shape) error {
 	trie := shape.Type == mapwatch.TypeLPMTrie
 	size := shape.KeyBytes
 	fits := map[string]bool{"": true, Prefix: trie && addressBytes(shape) > 0, MAC: !trie && size == 6, IPv6: !trie && size == 16,
-		IPv4: !trie && addressBytes(shape) == 4, Port: !trie && slices.Contains([]int{2, 4, 8}, size)}
+		IPv4: !trie && addressBytes(shape) == 4, Port: !trie && slices.Contains([]int{2, 4, 8}, size), Text: !trie && !shape.IsArray()}
 	if fits[strings.TrimSuffix(d.Kind, "-host-order")] {
 		return nil
 	}
@@ -58,8 +59,10 @@ func (d Declaration) isPort() bool { return d.Kind == Port || d.Kind == PortHost
 
 // TakesAddresses reports whether the keys of a map can be written as IP addresses.
 func (d Declaration) TakesAddresses(shape *mapwatch.Shape) bool {
-	return addressBytes(shape) > 0 && !d.isPort() && d.Kind != MAC
+	return addressBytes(shape) > 0 && d.allowsAddresses()
 }
+
+func (d Declaration) allowsAddresses() bool { return !d.isPort() && d.Kind != MAC && d.Kind != Text }
 
 // TakesIPv4 reports whether the keys of a map can be written as IPv4 addresses.
 func (d Declaration) TakesIPv4(shape *mapwatch.Shape) bool {
@@ -88,6 +91,8 @@ func (d Declaration) Format(key []byte) string {
 	switch {
 	case d.Kind == "":
 		return ""
+	case d.Kind == Text:
+		return formatName(key)
 	case d.Kind == MAC && len(key) == 6:
 		return net.HardwareAddr(key).String()
 	case d.isPort():
@@ -205,8 +210,11 @@ func (d Declaration) Append(dst []byte, text string, shape *mapwatch.Shape, by *
 	return longer, doubtForm, nil
 }
 
-// read parses a port or a MAC address, according to the declared kind.
+// read parses a name, a port or a MAC address, according to the declared kind.
 func (d Declaration) read(text string, shape *mapwatch.Shape) (key []byte, is bool) {
+	if d.Kind == Text {
+		return readName(text, shape.KeyBytes)
+	}
 	text = strings.Trim(text, `", `)
 	if d.Kind == MAC {
 		address, err := net.ParseMAC(text)
@@ -235,11 +243,11 @@ func (d Declaration) isHex(text string, shape *mapwatch.Shape) bool {
 }
 
 func (d Declaration) refusal(text string) error {
-	if err := explainAddress(text); err != nil && !d.isPort() && d.Kind != MAC {
+	if err := explainAddress(text); err != nil && d.allowsAddresses() {
 		return err
 	}
 	want := map[string]string{IPv4: "an IPv4 address", IPv6: "an IPv6 address", Prefix: "an address or a prefix", Port: "a port from 0 to 65535",
-		MAC: "a hardware address"}[strings.TrimSuffix(d.Kind, "-host-order")]
+		MAC: "a hardware address", Text: `a name that fits the key, with both quotes if it begins with "`}[strings.TrimSuffix(d.Kind, "-host-order")]
 	return fmt.Errorf("the map has key=%s: want %s, or 0x and all of the key's bytes in hex, in memory order", d.Kind, want)
 }
 
@@ -252,10 +260,18 @@ func (d Declaration) Parse(text string, shape mapwatch.Shape, by layout.Layout) 
 	return Parse(plain, shape, by)
 }
 
+// Trim removes the blanks around a key, unless they may belong to a name.
+func (d Declaration) Trim(text string) string {
+	if d.Kind == Text {
+		return text
+	}
+	return strings.TrimSpace(text)
+}
+
 // undeclared rewrites a text into a form that parses without the declaration. For example, a port
 // becomes hex bytes.
 func (d Declaration) undeclared(text string, shape *mapwatch.Shape) (string, error) {
-	text = strings.TrimSpace(text)
+	text = d.Trim(text)
 	if d.Kind == "" {
 		return text, nil
 	}
@@ -277,6 +293,8 @@ func (d Declaration) undeclared(text string, shape *mapwatch.Shape) (string, err
 // address.
 func (d Declaration) List(key []byte, shape *mapwatch.Shape, by *layout.Layout) string {
 	switch {
+	case d.Kind == Text:
+		return listName(key)
 	case d.Kind != "":
 	case shape.Type == mapwatch.TypeLPMTrie && addressBytes(shape) > 0:
 		d.Kind = Prefix

@@ -47,7 +47,8 @@ func (t *Types) KeyJSON(key []byte) json.RawMessage {
 	case t.Declared.isPort() && json.Valid([]byte(text)):
 		return json.RawMessage(text)
 	case text != "":
-		return json.RawMessage(`"` + text + `"`)
+		quoted, _ := json.Marshal(text) // Each string has a form in JSON.
+		return quoted
 	case t.Shape.IsArray():
 		return printJSON(orNumber(&t.Key, len(key)), key)
 	}
