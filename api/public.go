@@ -14,7 +14,7 @@ func withoutExamples(maps []node.MapStatus) []node.MapStatus {
 	maps = slices.Clone(maps)
 	for i, m := range maps {
 		if r := m.FirstRead; r != nil {
-			maps[i].FirstRead = &node.FirstRead{At: r.At, Replaced: r.Replaced, Deleted: r.Deleted, Added: r.Added, Guessed: r.Guessed}
+			maps[i].FirstRead = &node.FirstRead{At: r.At, Replaced: r.Replaced, Deleted: r.Deleted, Added: r.Added, Restored: r.Restored, Guessed: r.Guessed}
 		}
 	}
 	return maps

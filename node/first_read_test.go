@@ -2,6 +2,9 @@ package node_test
 
 import (
 	"encoding/hex"
+	"fmt"
+	"log/slog"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -206,6 +209,12 @@ func TestFirstReadIsReported(t *testing.T) {
 			h.Up()
 		},
 	}
+	restoredWithState := func(start string, keys int) status.FirstRead {
+		if start == "lost disk" {
+			return status.FirstRead{}
+		}
+		return status.FirstRead{Restored: keys}
+	}
 	for name, start := range starts {
 		t.Run(name, func(t *testing.T) {
 			nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
@@ -213,13 +222,15 @@ func TestFirstReadIsReported(t *testing.T) {
 				start(t, c, map[int]int{1: 11, 2: 20, 3: 30})
 				wantFirstRead(t, c, status.FirstRead{Replaced: 1, Added: 1, Example: hexKey(1), AddedExample: hexKey(3)})
 				start(t, c, nil)
-				wantFirstRead(t, c, status.FirstRead{})
+				wantFirstRead(t, c, restoredWithState(name, 3))
 				start(t, c, map[int]int{1: 10, 2: 20, 3: 30})
 				wantFirstRead(t, c, status.FirstRead{})
 				c.RemoveKeys(t, 2, 3)
 				nodetest.Until(t, "the delete has arrived", func() bool { return a.At(2) < 0 })
 				start(t, c, map[int]int{2: 20})
-				wantFirstRead(t, c, status.FirstRead{Deleted: 1, Example: hexKey(2)})
+				want := restoredWithState(name, 2)
+				want.Deleted, want.Example = 1, hexKey(2)
+				wantFirstRead(t, c, want)
 				wantFirstRead(t, a, status.FirstRead{})
 			})
 		})
@@ -264,5 +275,170 @@ func TestFirstReadOfConnectionsIsNotReported(t *testing.T) {
 		})
 		runLoader(t, c, map[int]int{1: 11, 3: 30})
 		wantFirstRead(t, c, status.FirstRead{})
+	})
+}
+
+// loaderRestarts are the ways in which a host gets a new kernel map with these elements.
+func loaderRestarts() map[string]func(*testing.T, *nodetest.Host, map[int]int) {
+	return map[string]func(*testing.T, *nodetest.Host, map[int]int){
+		"new map": runLoader,
+		"reboot": func(t *testing.T, h *nodetest.Host, elements map[int]int) {
+			h.Down(true)
+			runLoader(t, h, elements)
+			h.Up()
+		},
+		"new map after the agent's restart": func(t *testing.T, h *nodetest.Host, elements map[int]int) {
+			for range 2 { // The second run reads the snapshot that the first one has made.
+				h.Down(false)
+				h.Up()
+				nodetest.Pass(10 * time.Second)
+			}
+			runLoader(t, h, elements)
+		},
+	}
+}
+
+// loadedHosts starts two hosts whose loaders have both written the keys 1 to 4.
+func loadedHosts(t *testing.T, mode func(*node.Config)) (a, b *nodetest.Host) {
+	r := nodetest.New(t, 1, nodetest.LAN)
+	a, b = r.PrepareHost(0), r.PrepareHost(1)
+	for _, h := range []*nodetest.Host{a, b} {
+		mode(&h.Config)
+		for key := 1; key <= 4; key++ {
+			h.Write(t, key, 10*key)
+		}
+		h.Up()
+	}
+	nodetest.Until(t, "all are in sync", nodetest.AllGreen(t, a, b))
+	return a, b
+}
+
+func operatorPuts(t *testing.T, h *nodetest.Host, key, value int) {
+	t.Helper()
+	if _, err := h.Put(t.Context(), h.Config.Maps[0].Name, hexKey(key), hexKey(value)); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestOmittedKeysAreReported(t *testing.T) {
+	t.Parallel()
+	for name, restart := range loaderRestarts() {
+		t.Run(name, func(t *testing.T) {
+			nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
+				a, b := loadedHosts(t, mode)
+				operatorPuts(t, a, 4, 40) // The key is an operator's on this host.
+				operatorPuts(t, a, 5, 50)
+				b.Write(t, 6, 60) // This loader is slow.
+				nodetest.Pass(2 * time.Minute)
+				a.Write(t, 7, 70) // This is no write of a loader.
+				nodetest.Pass(10 * time.Second)
+
+				restart(t, a, map[int]int{1: 10})
+				wantFirstRead(t, a, status.FirstRead{Restored: 2})
+				restart(t, b, map[int]int{1: 10})
+				wantFirstRead(t, b, status.FirstRead{Restored: 4})
+				wantEverywhere(t, map[int]int{1: 10, 2: 20, 3: 30, 4: 40, 5: 50, 6: 60, 7: 70}, a, b)
+
+				nodetest.Pass(2 * time.Minute)
+				restart(t, a, map[int]int{1: 10})
+				wantFirstRead(t, a, status.FirstRead{})
+			})
+		})
+	}
+}
+
+func TestOmittedKeyLeavesReport(t *testing.T) {
+	t.Parallel()
+	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
+		a, b := loadedHosts(t, mode)
+		runLoader(t, a, map[int]int{1: 10})
+		wantFirstRead(t, a, status.FirstRead{Restored: 3})
+		b.RemoveKeys(t, 2, 3)
+		wantFirstRead(t, a, status.FirstRead{Restored: 2})
+		operatorPuts(t, a, 3, 30)
+		wantFirstRead(t, a, status.FirstRead{Restored: 1})
+
+		nodetest.Pass(2 * time.Minute)
+		value := 40
+		if a.Config.Capture == mapwatch.ModeScan { // A scan sees only a write that changes the value.
+			value++
+		}
+		a.Write(t, 4, value)
+		wantFirstRead(t, a, status.FirstRead{})
+		runLoader(t, a, map[int]int{1: 10})
+		wantFirstRead(t, a, status.FirstRead{Restored: 1})
+	})
+}
+
+// loggedTo makes the agent log into the result.
+func loggedTo(log *sharedLog) func(*node.Config) {
+	return func(c *node.Config) { c.Logger = slog.New(slog.NewTextHandler(log, nil)) }
+}
+
+func TestOnlyLogNamesOmittedKeys(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var log sharedLog
+		a, _ := loadedHosts(t, loggedTo(&log))
+		runLoader(t, a, nil)
+		nodetest.Until(t, "the map is filled", func() bool { return a.Map.Len() == 4 })
+		nodetest.Pass(2 * time.Second)
+		a.Write(t, 1, 10) // The loader has waited for the fill.
+		a.Write(t, 2, 20)
+		wantFirstRead(t, a, status.FirstRead{Restored: 2})
+		log.mu.Lock()
+		_, named, _ := strings.Cut(log.text.String(), "restored=2 restored_keys=")
+		log.mu.Unlock()
+		named, _, _ = strings.Cut(named, "\n")
+		public := fmt.Sprint(a.Posted(), a.MapStatus(t).FirstRead)
+		for key := 1; key <= 4; key++ {
+			if strings.Contains(named, hexKey(key)) != (key > 2) || strings.Contains(public, hexKey(key)) {
+				t.Errorf("key %d: the log names %s, and the status says %s", key, named, public)
+			}
+		}
+	})
+}
+
+func TestOmittedCountersAndConnectionsAreNotReported(t *testing.T) {
+	t.Parallel()
+	for name, change := range map[string]func(*node.MapConfig){
+		"counters":    func(c *node.MapConfig) { c.Fields, c.Loader = "value[0:8]: count", "fresh" },
+		"connections": func(c *node.MapConfig) { c.Deletes = node.DeletesNewest },
+		"send":        func(c *node.MapConfig) { c.Direction = node.DirectionSend },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				h := nodetest.New(t, 1, nodetest.LAN).PrepareHost(0)
+				change(&h.Config.Maps[0])
+				h.Write(t, 1, 10)
+				h.Up()
+				nodetest.Pass(20 * time.Second)
+				runLoader(t, h, nil)
+				nodetest.Pass(20 * time.Second)
+				if got := h.MapStatus(t).FirstRead; got != nil {
+					t.Errorf("the host reports %+v", got)
+				}
+			})
+		})
+	}
+}
+
+// The zeros of an array are no key of the loader, although the first read finds them.
+func TestOmittedElementOfArrayIsReported(t *testing.T) {
+	t.Parallel()
+	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
+		r := nodetest.New(t, 1, nodetest.LAN)
+		shape := mapwatch.Shape{Type: mapwatch.TypeArray, KeyBytes: 4, ValueBytes: 8, MaxEntries: 4}
+		h := r.HostOf(r.Prepare(0, shape))
+		mode(&h.Config)
+		nodetest.WritePadded(t, h.Map, []byte{2}, []byte{7})
+		h.Up()
+		nodetest.Pass(10 * time.Second)
+		h.ReplaceMap(shape)
+		wantFirstRead(t, h, status.FirstRead{Restored: 1})
+		if _, err := h.Delete(t.Context(), h.Config.Maps[0].Name, "02000000"); err != nil {
+			t.Fatal(err)
+		}
+		wantFirstRead(t, h, status.FirstRead{})
 	})
 }

@@ -35,6 +35,7 @@ func TestFirstReadNamesOnlyWhatHappened(t *testing.T) {
 		{status.FirstRead{Replaced: 1, Example: "7"}, []string{"replaced 1 of this host's values", loader}, []string{"key 7", "deleted", "added", image}},
 		{status.FirstRead{Deleted: 2}, []string{"deleted 2 of this host's values", loader}, []string{"replaced", image}},
 		{status.FirstRead{Added: 20, AddedExample: "192.0.2.1"}, []string{"added 20 keys", image}, []string{"192.0.2.1", "replaced", loader}},
+		{status.FirstRead{Restored: 2}, []string{"restored 2 keys", "mapgossip delete limits KEY"}, []string{"replaced", "added", loader}},
 		{status.FirstRead{Guessed: 2, GuessedExample: "7"}, []string{"counters of 2 keys", "loader: fresh", "loader: copies"}, []string{"key 7", "replaced", "added"}},
 		{status.FirstRead{Replaced: 3, Deleted: 2, Added: 1}, []string{"replaced 3 and deleted 2 of", "added 1 key ", loader, image}, nil},
 	} {

@@ -57,6 +57,7 @@
 //	restart*.go  the state of an earlier run, a replaced kernel map, and a reload
 //	standing.go  Standing: what the disk says about an entry and the kernel map
 //	first_read.go  FirstRead: what becomes of the elements that a loader has written
+//	first_read_loader.go  LoaderKeys: which keys a loader has stopped writing
 //	scan_*.go    change scans, the pace of a scan, and reads of recently inserted keys
 //	copies*.go   a key with several copies, or with a value for each CPU
 //	host_*.go    times and numbers that are valid on one host only

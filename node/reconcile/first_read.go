@@ -120,6 +120,7 @@ func (f *FirstRead) Remember(earlier *crdt.Store, replaced bool) {
 		f.isolated = true
 		f.earlier = earlier
 		f.replaced = replaced
+		f.m.Loader.starting = replaced // The same kernel map has the keys of all hosts.
 	}
 }
 
@@ -140,6 +141,9 @@ func (f *FirstRead) recall(key []byte, kernel Content, now int64) bool {
 		return false
 	}
 	f.saw(slot, kernel)
+	if !f.isBlank(kernel.Value) {
+		m.Loader.wrote(slot)
+	}
 	m.out.Save = append(m.out.Save, slot)
 	if !unchanged || m.options.Copies {
 		m.overwrite(slot, kernel, now)
@@ -169,6 +173,7 @@ func (f *FirstRead) imported(slot crdt.Slot, e crdt.Entry) {
 		return
 	}
 	f.saw(slot, contentOf(e))
+	f.m.Loader.wrote(slot)
 	switch t := f.m.Stamps.importTime; {
 	case t.Wall != 0: // The map was filled before it got this kernel map.
 		f.countAdded(e)

@@ -23,6 +23,7 @@ type Map struct {
 	Numbers   Numbers     // handles fields that are valid on one host only, such as interface indexes
 	List      List        // detects mass deletes and other dangers to a blocklist
 	FirstRead FirstRead   // what becomes of the elements that a loader has written
+	Loader    LoaderKeys  // which keys this host's loader has written
 	Standby   Standby
 	Stamps    Stamps // makes the versions of local changes
 	Counters  Counters
@@ -89,6 +90,7 @@ func New(shape mapwatch.Shape, options Options, member string, clock *crdt.Clock
 	}
 	m.Stamps = Stamps{clock: clock, progress: store.Progress(), member: member, options: &m.options, values: &m.Values}
 	m.Numbers, m.FirstRead = Numbers{m: m}, FirstRead{m: m}
+	m.Loader = LoaderKeys{m: m, starting: true}
 	m.List = List{options: &m.options, store: store, keys: &m.keys, values: &m.Values, capacity: &m.Capacity, conns: &m.Conns, member: member, fixed: m.array}
 	m.Standby = Standby{store: store, keys: &m.keys, member: member}
 	m.Backlog = Backlog{options: &m.options, store: store, keys: &m.keys, capacity: &m.Capacity, standby: &m.Standby, unsettled: &m.Unsettled, conns: &m.Conns, lru: &m.LRU, out: &m.out}
@@ -126,6 +128,7 @@ func (m *Map) changed(slot crdt.Slot, from string) {
 	m.out.changed(slot, from)
 	m.Rechecks.touch(slot)
 	m.rewritten.remove(slot)
+	m.Loader.changed(slot)
 	m.Conns.changed(slot)
 	if m.Capacity.lru {
 		m.LRU.changed(slot)

@@ -74,6 +74,7 @@ func (m *Map) recordPlain(c *mapwatch.Change, at crdt.Spot, wall, now int64) boo
 	got := Content{c.Kind == mapwatch.Updated, c.Value}
 	rewrites := at.Known && m.rewrites(at.Slot, got)
 	if rewrites && m.repeats(at.Slot, got, wall) {
+		m.Loader.wrote(at.Slot)
 		*m.keys.capture(at.Slot, now) = lastCapture{captured: c.Captured, context: c.Context}
 		return true
 	}
@@ -95,6 +96,7 @@ func (m *Map) recordPlain(c *mapwatch.Change, at crdt.Spot, wall, now int64) boo
 	m.Counters.Local++
 	m.noteRecentRecord(slot, got, entries)
 	m.changed(slot, "")
+	m.Loader.wrote(slot)
 	if rewrites {
 		m.rewritten.add(slot)
 	}

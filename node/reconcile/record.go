@@ -23,6 +23,7 @@ func (m *Map) Record(c mapwatch.Change, wall, now int64) (crdt.Slot, bool) {
 	if c.Kind == mapwatch.Deleted && !m.array {
 		m.Backlog.gainCapacity(1)
 	}
+	m.Loader.recorded(&c)
 	removal := c.Kind == mapwatch.Deleted || c.Kind == mapwatch.Evicted
 	// A standby does not replicate the removal of another host's element, so the entry outlives
 	// the element. Standby.outlives has the whole rule.
@@ -290,6 +291,7 @@ func (m *Map) mergeRecord(c *mapwatch.Change, v crdt.Version, same bool, before 
 			m.noteRecentRecord(slot, got, entriesBefore)
 		}
 		m.changed(slot, "")
+		m.Loader.wrote(slot)
 		m.Conns.stamped(slot, got, c.Captured)
 		m.LRU.wrote(slot, got)
 		m.keys.setSince(slot, c.Captured, now)

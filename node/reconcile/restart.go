@@ -187,6 +187,7 @@ func (m *Map) Rebind(t crdt.Timestamp) {
 	m.Stamps.SetImportTime(t)
 	m.unbound = false
 	m.BeginRestore(false, m.Store.Progress().Floor())
+	m.Loader.begin()
 	m.assumeEmpty()
 }
 

@@ -104,6 +104,7 @@ func (m *Map) Scanned(s *Scan, keys, values []byte, n int, importing bool, at, n
 		if importing && known && !m.restored.stayed() {
 			m.FirstRead.takeAdded(slot, kernel)
 			m.FirstRead.saw(slot, kernel)
+			m.Loader.found(slot, kernel)
 		}
 		if importing && !known && m.restored.stayed() {
 			m.FirstRead.sawUnknown(key, kernel)

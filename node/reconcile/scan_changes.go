@@ -170,6 +170,7 @@ func (s *Scan) ignoresTimes(m *Map, slot crdt.Slot, kernel Content) bool {
 // freeing keeps what a recheck and the first read need of a slot that the store is about to reuse.
 func (m *Map) freeing(slot crdt.Slot) {
 	m.FirstRead.judge(slot)
+	m.Loader.forget(slot)
 	if r := &m.Rechecks; r.touched.has(slot) || r.listing.has(slot) {
 		e, _ := m.Store.At(slot)
 		r.touchKey(e.Key)

@@ -323,6 +323,7 @@ func (m *Map) stampUnrecorded(key []byte, u *unsettledKey, now int64, wall func(
 	}
 	m.Counters.Local++
 	m.changed(slot, "")
+	m.Loader.wrote(slot)
 	m.Conns.stamped(slot, *u.lookup, captured)
 	m.LRU.wrote(slot, *u.lookup)
 	m.out.Unrecorded = append(m.out.Unrecorded, slot)

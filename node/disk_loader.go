@@ -1,0 +1,45 @@
+package node
+
+import (
+	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/state"
+)
+
+// The state directory has the keys of a map's loader (reconcile.LoaderKeys) as entries without values,
+// under a name of their own. A tombstone takes a key out. Releases up to 0.8.0 ignore that name, and
+// drop its entries with their next snapshot.
+
+// loaderEntries returns the name under which the keys of the map's loader are saved.
+func (b *binding) loaderEntries() string { return b.entries + " loader" }
+
+// loaderEntry returns the entry that says whether the key in a slot is the loader's.
+func (d *stateDir) loaderEntry(b *binding, slot crdt.Slot) (_ crdt.Entry, known bool) {
+	e, known := b.State.Store.At(slot)
+	version := crdt.Version{Time: crdt.Timestamp{Wall: d.loaderTime}, Member: d.self}
+	return crdt.Entry{Key: e.Key, Deleted: !b.State.Loader.Has(slot), Version: version}, known
+}
+
+// appendLoaderKeys adds the changes of the loader's keys to the journal.
+func (d *stateDir) appendLoaderKeys(b *binding) {
+	d.loaderTime = max(d.loaderTime+1, d.clock.time().UnixNano())
+	for slot := range b.State.Loader.TakeUnsaved() {
+		if e, known := d.loaderEntry(b, slot); known {
+			d.dir.Append(b.loaderEntries(), e, state.Applied)
+		}
+	}
+}
+
+// restoreLoaderKeys gives a map the keys that its loader had written in the earlier run.
+func (d *stateDir) restoreLoaderKeys(b *binding, was mapMeta, saved *state.Saved) {
+	keys := func(yield func([]byte) bool) {
+		for e := range saved.Drain(b.loaderEntries()) {
+			d.loaderTime = max(d.loaderTime, e.Version.Time.Wall)
+			if !e.Deleted && len(e.Key) == was.KeyBytes && !yield(e.Key) {
+				return
+			}
+		}
+	}
+	// A map that is not open yet has the ID of the kernel map that it waits for.
+	same := was.kernelMap() == kernelMapID{d.boot(), b.Shape.ID}
+	b.State.Loader.Resume(keys, same)
+}
