@@ -11,7 +11,7 @@ import (
 // Callees returns the IDs of the programs in a prog_array. It needs CAP_SYS_ADMIN. Errors: ErrNotFound,
 // ErrPermission, ErrType.
 func (h *Host) Callees(array uint32) ([]uint32, error) {
-	f, err := Target{ID: array}.openHandle(0)
+	f, err := Target{ID: array}.openHandle()
 	if err != nil {
 		return nil, fmt.Errorf("open program array %d: %w", array, err)
 	}

@@ -24,7 +24,7 @@ func (h *Host) Describe(text string) (Description, error) {
 }
 
 func (t Target) describe() (Description, error) {
-	f, err := t.openHandle(0)
+	f, err := t.openHandle()
 	if err != nil {
 		return Description{}, err
 	}

@@ -29,7 +29,7 @@ func (h *Host) FreeList(text string) (FreeList, error) {
 }
 
 func (h *Host) openFreeList(target Target, text string) (*hostFreeList, error) {
-	f, err := target.openHandle(0)
+	f, err := target.openHandle()
 	if err != nil {
 		return nil, err
 	}

@@ -90,7 +90,7 @@ func (l *innerLists) read(outer Target) ([]uint32, error) {
 // innerIDs returns the IDs of the maps in an outer map. For user space, these
 // are its values.
 func innerIDs(outer Target) ([]uint32, error) {
-	fd, _, err := outer.open(0)
+	fd, _, err := outer.open()
 	if err != nil {
 		return nil, err
 	}

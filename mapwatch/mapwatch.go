@@ -47,6 +47,10 @@ type Kernel interface {
 	// ErrPermission, ErrUnsupported.
 	Programs() ([]Program, error)
 
+	// Namesakes returns all maps with a name of at most NameBytes, open ones included, sorted by
+	// ID. It needs CAP_SYS_ADMIN. Errors: ErrPermission.
+	Namesakes(name string) ([]Namesake, error)
+
 	// Callees returns the IDs of the programs in a prog_array. It needs CAP_SYS_ADMIN. Errors:
 	// ErrNotFound, ErrPermission, ErrType.
 	Callees(array uint32) ([]uint32, error)
@@ -58,7 +62,7 @@ type Kernel interface {
 	// Reopen opens the map that the target of m leads to now, to follow a map
 	// that was replaced. This Kernel must have opened m; m may be closed.
 	// Errors are those of Open, and ErrNotFound while the target still leads to
-	// m. With a name: target, exactly one map other than m must have the name.
+	// m. An open map keeps its name, so a name: target needs Namesakes instead.
 	Reopen(m Map) (Map, error)
 
 	// Watch starts to capture changes of maps that this Kernel opened. A Change

@@ -94,17 +94,21 @@ func isNamed(name, asked string) bool {
 }
 
 func mapsOfProgram(id ebpf.ProgramID) (name string, maps []ebpf.MapID, err error) {
-	p, err := ebpf.NewProgramFromID(id)
-	if err != nil {
-		return "", nil, err
-	}
-	defer p.Close()
-	info, err := p.Info()
+	info, err := programInfo(id)
 	if err != nil {
 		return "", nil, err
 	}
 	maps, _ = info.MapIDs()
 	return info.Name, maps, nil
+}
+
+func programInfo(id ebpf.ProgramID) (*ebpf.ProgramInfo, error) {
+	p, err := ebpf.NewProgramFromID(id)
+	if err != nil {
+		return nil, err
+	}
+	defer p.Close()
+	return p.Info()
 }
 
 // pinsBelow returns the first pin of each map in a directory and those below, by the number of the map.

@@ -89,7 +89,7 @@ func (g *reloadGrace) inProgress(name string) bool {
 	case b.Stage == feature.Leaving: // The binder binds the map again if the configuration has it.
 		_, wanted := g.maps.target(name)
 		return wanted
-	case g.health.fault(b) != nil || b.pinMoved():
+	case g.health.fault(b) != nil || b.targetMoved():
 		return false
 	case b.Stage != feature.Live || b.readinessWait() != "":
 		return true

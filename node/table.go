@@ -28,8 +28,9 @@ type table struct {
 	families   map[*binding][]*binding  // families caches the results of family. Clear it when a map or its links change.
 	absent     []absentMap              // absent has the configured maps whose type and sizes are unknown.
 	roles      roles
-	used       usedMaps // See programLoss.
-	verdicts   verdicts // See proofs.
+	used       usedMaps  // See programLoss.
+	verdicts   verdicts  // See proofs.
+	lineages   *lineages // lineages is nil until a name: target has been opened.
 	// namesAt is the wall time at which the known interface indexes and table rows were last
 	// confirmed, or 0 if unknown.
 	namesAt  int64

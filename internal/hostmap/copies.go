@@ -33,7 +33,7 @@ type Copies struct {
 	allOthers  Map        // writes all of into, and translates only once; nil without into
 	shape      mapwatch.Shape
 	fallback   int // max_entries of the smallest fallback map
-	kernel     mapwatch.Kernel
+	opener     *Opener
 	rules      *reconcile.Map // decides which copy of a key is the newest; set by Instruct
 }
 
@@ -46,7 +46,7 @@ type group struct {
 // openCopies opens the maps that c describes. The error wraps mapwatch.ErrNotFound while one is
 // missing.
 func (o *Opener) openCopies(c option.Parsed) (Map, error) {
-	m := &Copies{kernel: o.Kernel}
+	m := &Copies{opener: o}
 	err := m.open(c.MapConfig)
 	if err == nil {
 		err = m.fit()
@@ -85,19 +85,19 @@ func (o *Opener) openCopies(c option.Parsed) (Map, error) {
 }
 
 func (m *Copies) open(c option.MapConfig) (err error) {
-	if m.from, err = openGroup(m.kernel, c.Target); err != nil || c.Into == "" {
+	if m.from, err = openGroup(m.opener, c.Target); err != nil || c.Into == "" {
 		return err
 	}
-	if m.into, err = openGroup(m.kernel, c.Into); err != nil {
+	if m.into, err = openGroup(m.opener, c.Into); err != nil {
 		return fmt.Errorf("into: %w", err)
 	}
 	return nil
 }
 
-func openGroup(kernel mapwatch.Kernel, target string) (group, error) {
+func openGroup(o *Opener, target string) (group, error) {
 	targets, err := []string{target}, error(nil)
 	if option.IsInner(target) {
-		targets, err = kernel.Inner(target)
+		targets, err = o.inner(target)
 		switch {
 		case errors.Is(err, mapwatch.ErrNotMap):
 			err = fmt.Errorf("%w; each pin in a directory is a map of its own: leave the name out", err)
@@ -109,7 +109,7 @@ func openGroup(kernel mapwatch.Kernel, target string) (group, error) {
 	for _, one := range targets {
 		var m mapwatch.Map
 		if err == nil {
-			m, err = kernel.Open(one)
+			m, err = o.open(one)
 		}
 		if err == nil {
 			g.maps = append(g.maps, m)
@@ -130,12 +130,14 @@ func (g group) close() error {
 }
 
 // current is mapwatch.Map.Current for all maps of g.
-func (g group) current(kernel mapwatch.Kernel) error {
+func (g group) current(o *Opener) error {
 	if !option.IsInner(g.target) {
-		return g.maps[0].Current()
+		return o.current(g.target, g.maps[0])
 	}
-	now, err := kernel.Inner(g.target)
+	now, err := o.inner(g.target)
 	switch {
+	case errors.Is(err, ErrLoading):
+		return fmt.Errorf("%w: %w", mapwatch.ErrGone, err)
 	case errors.Is(err, mapwatch.ErrNotFound), errors.Is(err, mapwatch.ErrNotMap), errors.Is(err, mapwatch.ErrType):
 		return fmt.Errorf("%w: %v", mapwatch.ErrGone, err)
 	case err != nil:
@@ -442,10 +444,10 @@ func (m *Copies) Timers(time.Duration, layout.Layout) (mapwatch.Timers, error) {
 
 // Current implements mapwatch.Map.
 func (m *Copies) Current() error {
-	if err := m.from.current(m.kernel); err != nil || len(m.into.maps) == 0 {
+	if err := m.from.current(m.opener); err != nil || len(m.into.maps) == 0 {
 		return err
 	}
-	if err := m.into.current(m.kernel); err != nil {
+	if err := m.into.current(m.opener); err != nil {
 		return fmt.Errorf("into: %w", err)
 	}
 	return nil

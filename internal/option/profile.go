@@ -28,6 +28,9 @@ func Known(c MapConfig, p profile.Profile) (profile.Map, error) {
 			return m, err
 		}
 	}
+	if target.Device != "" {
+		return m.OnDevice(target.Device)
+	}
 	return m.In(dir)
 }
 

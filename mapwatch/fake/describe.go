@@ -15,7 +15,7 @@ func (k *Kernel) Describe(target string) (mapwatch.Description, error) {
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	m, err := k.findLocked(parsed, nil)
+	m, err := k.findLocked(parsed)
 	if err != nil {
 		return mapwatch.Description{}, fmt.Errorf("describe map %s: %w", target, err)
 	}

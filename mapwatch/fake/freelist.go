@@ -66,7 +66,7 @@ func (k *Kernel) FreeList(text string) (mapwatch.FreeList, error) {
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	m, err := k.findLocked(target, nil)
+	m, err := k.findLocked(target)
 	if err == nil && !mapwatch.IsFreeList(m.shape.Type) {
 		err = mapwatch.ErrType
 	}

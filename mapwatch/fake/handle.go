@@ -206,15 +206,7 @@ func (h *handle) Current() error {
 	if h.target.ID != 0 {
 		return nil // an open map keeps its ID
 	}
-	if h.target.Name != "" {
-		for _, m := range h.k.aliveLocked() {
-			if m != h.m && m.shape.Name == h.target.Name {
-				return fmt.Errorf("%w: map %d was opened as %s, now map %d has that name too", mapwatch.ErrGone, h.shape.ID, h.shape.Target, m.shape.ID)
-			}
-		}
-		return nil
-	}
-	m, err := h.k.findLocked(h.target, nil)
+	m, err := h.k.findLocked(h.target)
 	if err != nil {
 		return fmt.Errorf("%w: map %d was opened as %s, which leads to no map now: %v", mapwatch.ErrGone, h.shape.ID, h.shape.Target, err)
 	}

@@ -8,7 +8,6 @@ import (
 	"math/rand/v2"
 	"path"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -30,15 +29,16 @@ type Kernel struct {
 	outerIDs map[string]uint32 // by path
 	lastID   uint32
 	captures []*capture
-	stalled  []*stalledWrite  // oldest first
-	stalls   uint32           // how many there were
-	handles  []*handle        // open ones
-	limit    limit            // for all maps
-	silent   string           // why no hooks are called; empty: they are
-	limits   map[string]limit // by map type
-	unloaded map[string]bool  // paths of maps that no program uses
-	reloads  uint32           // reloads counts the calls of SetUses, because other code is a program with another ID.
-	uses     []code.Use       // what programs do
+	stalled  []*stalledWrite   // oldest first
+	stalls   uint32            // how many there were
+	handles  []*handle         // open ones
+	limit    limit             // for all maps
+	silent   string            // why no hooks are called; empty: they are
+	limits   map[string]limit  // by map type
+	unloaded map[string]bool   // paths of maps that no program uses
+	devices  map[string][]*Map // devices has the maps of the programs on each network interface.
+	reloads  uint32            // reloads counts the calls of SetUses, because other code is a program with another ID.
+	uses     []code.Use        // what programs do
 	isClosed bool
 }
 
@@ -63,6 +63,7 @@ func NewKernel(clock func() int64) *Kernel {
 		limits:   make(map[string]limit),
 
 		unloaded: make(map[string]bool),
+		devices:  make(map[string][]*Map),
 	}
 }
 
@@ -213,7 +214,7 @@ func (k *Kernel) Inner(text string) ([]string, error) {
 	}
 	maps, ok := k.outer[outer.Path]
 	if !ok {
-		if _, err = k.findLocked(outer, nil); err == nil {
+		if _, err = k.findLocked(outer); err == nil {
 			err = mapwatch.TypeError{Why: "it is no outer map"}
 		}
 		return nil, fmt.Errorf("find inner maps %s: %w", text, err)
@@ -246,7 +247,7 @@ func (k *Kernel) Reopen(m mapwatch.Map) (mapwatch.Map, error) {
 
 // openLocked opens the map that target leads to. It must not be old.
 func (k *Kernel) openLocked(target mapwatch.Target, text string, old *Map) (mapwatch.Map, error) {
-	m, err := k.findLocked(target, old)
+	m, err := k.findLocked(target)
 	if err != nil {
 		return nil, fmt.Errorf("open map %s: %w", text, err)
 	}
@@ -266,9 +267,8 @@ func (k *Kernel) openLocked(target mapwatch.Target, text string, old *Map) (mapw
 	return h, nil
 }
 
-// findLocked returns the map that target leads to. Among maps with the same
-// name it ignores except, unless that is nil.
-func (k *Kernel) findLocked(target mapwatch.Target, except *Map) (*Map, error) {
+// findLocked returns the map that target leads to.
+func (k *Kernel) findLocked(target mapwatch.Target) (*Map, error) {
 	if target.Path != "" {
 		if what, ok := k.others[target.Path]; ok {
 			return nil, fmt.Errorf("%w: a %s is pinned there", mapwatch.ErrNotMap, what)
@@ -278,23 +278,33 @@ func (k *Kernel) findLocked(target mapwatch.Target, except *Map) (*Map, error) {
 		}
 		return nil, fmt.Errorf("%w: nothing is pinned there", mapwatch.ErrNotFound)
 	}
-	var found []*Map
-	var ids []string
-	for _, m := range k.aliveLocked() {
-		if m.shape.ID == target.ID || target.ID == 0 && m.shape.Name == target.Name && m != except {
-			found = append(found, m)
-			ids = append(ids, fmt.Sprint(m.shape.ID))
+	candidates := k.aliveLocked()
+	if target.Device != "" {
+		candidates = k.devices[target.Device]
+	}
+	var found *Map
+	var ids []uint32
+	for _, m := range candidates {
+		if m.shape.ID == target.ID || (target.ID == 0 && m.shape.Name == target.Name) {
+			found = m
+			ids = append(ids, m.shape.ID)
 		}
 	}
-	if len(found) == 1 {
-		return found[0], nil
+	switch {
+	case len(ids) == 0:
+		return nil, fmt.Errorf("%w: there is no such map", mapwatch.ErrNotFound)
+	case len(ids) > 1:
+		return nil, mapwatch.Ambiguous(target.Name, ids)
 	}
-	return nil, fmt.Errorf("%w as one map: %d maps, IDs %s", mapwatch.ErrNotFound, len(found), strings.Join(ids, ", "))
+	return found, nil
 }
 
-// aliveLocked returns all maps that are pinned or open, by ID.
+// aliveLocked returns all maps that are pinned, attached or open, by ID.
 func (k *Kernel) aliveLocked() []*Map {
 	maps := slices.AppendSeq(slices.Concat(slices.Collect(maps.Values(k.outer))...), maps.Values(k.maps))
+	for _, attached := range k.devices {
+		maps = append(maps, attached...)
+	}
 	for _, h := range k.handles {
 		maps = append(maps, h.m)
 	}

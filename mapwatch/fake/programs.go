@@ -2,6 +2,7 @@ package fake
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
@@ -12,8 +13,8 @@ func (k *Kernel) Programs() ([]mapwatch.Program, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	p := mapwatch.Program{ID: 1 + k.reloads, Name: "balancer"}
-	for _, m := range k.maps {
-		if !k.unloaded[m.shape.Target] {
+	for _, m := range k.aliveLocked() {
+		if k.isUsedLocked(m) {
 			p.Maps = append(p.Maps, mapwatch.ProgramMap{ID: m.shape.ID, Type: m.shape.Type, Name: m.shape.Name, KeyBytes: m.shape.KeyBytes, ValueBytes: m.shape.ValueBytes})
 		}
 	}
@@ -21,6 +22,40 @@ func (k *Kernel) Programs() ([]mapwatch.Program, error) {
 		p.Maps = append(p.Maps, mapwatch.ProgramMap{ID: id, Type: "array_of_maps"})
 	}
 	return []mapwatch.Program{p}, nil
+}
+
+// isUsedLocked reports whether the program uses m.
+func (k *Kernel) isUsedLocked(m *Map) bool {
+	for _, attached := range k.devices {
+		if slices.Contains(attached, m) {
+			return true
+		}
+	}
+	for _, pinned := range k.maps {
+		if pinned == m {
+			return !k.unloaded[m.shape.Target]
+		}
+	}
+	return false
+}
+
+// Namesakes implements mapwatch.Kernel.
+func (k *Kernel) Namesakes(name string) (namesakes []mapwatch.Namesake, err error) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for _, m := range k.aliveLocked() {
+		if m.shape.Name == name {
+			namesakes = append(namesakes, mapwatch.Namesake{ID: m.shape.ID, Used: k.isUsedLocked(m)})
+		}
+	}
+	return namesakes, nil
+}
+
+// Attach replaces the programs on a network interface by one that uses these maps.
+func (k *Kernel) Attach(device string, maps ...*Map) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.devices[device] = slices.Clone(maps)
 }
 
 // Callees fails with mapwatch.ErrNotFound, because this kernel has no prog_array.

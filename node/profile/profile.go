@@ -175,7 +175,13 @@ func matches(pattern, name string) bool {
 
 // In returns m for a map that is pinned in dir: targets replace the names of its tables. If dir is empty, the
 // tables go by their names in the kernel.
-func (m Map) In(dir string) (Map, error) {
+func (m Map) In(dir string) (Map, error) { return m.withTables(dir, "name:") }
+
+// OnDevice is In for a map without a pin, whose tables the programs on a network interface use.
+func (m Map) OnDevice(device string) (Map, error) { return m.withTables("", "dev:"+device+"/") }
+
+// withTables is In. Without dir, the target of a table is its name after byName.
+func (m Map) withTables(dir, byName string) (Map, error) {
 	m.Tables, m.Fields = slices.Clone(m.Tables), maps.Clone(m.Fields)
 	targets := make(map[string]string)
 	for i, t := range m.Tables {
@@ -183,7 +189,7 @@ func (m Map) In(dir string) (Map, error) {
 		case dir != "":
 			m.Tables[i].Name = path.Join(dir, t.Name)
 		case len(t.Name) <= kernelNameBytes:
-			m.Tables[i].Name = "name:" + t.Name
+			m.Tables[i].Name = byName + t.Name
 		default: // the end of the name has the version
 			return m, fmt.Errorf("the profile finds table %s beside the pin of the map: use that pin as the target", t.Name)
 		}

@@ -1,0 +1,193 @@
+//go:build linux
+
+package mapwatch
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+
+	"github.com/cilium/ebpf"
+	"github.com/cilium/ebpf/link"
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+)
+
+// mapsOnDevice returns the IDs of the maps with that name which the programs on a network interface
+// use, sorted. It follows tail calls and replaced functions. A missing interface is ErrNotFound.
+func mapsOnDevice(device, name string) ([]uint32, error) {
+	extensions, err := extensionsByProgram() // This call comes first, because its error names a missing capability.
+	if err != nil {
+		return nil, explainID(err)
+	}
+	pending, err := attachedTo(device)
+	if err != nil {
+		return nil, err
+	}
+	var found []uint32
+	seenPrograms := make(map[uint32]bool)
+	seenMaps := make(map[ebpf.MapID]bool)
+	for len(pending) > 0 {
+		program := pending[0]
+		pending = pending[1:]
+		if seenPrograms[program] {
+			continue
+		}
+		seenPrograms[program] = true
+		pending = append(pending, extensions[program]...)
+		_, maps, err := mapsOfProgram(ebpf.ProgramID(program))
+		if err != nil && !errors.Is(err, fs.ErrNotExist) { // The program may have just ended.
+			return nil, explainID(err)
+		}
+		for _, id := range maps {
+			if seenMaps[id] {
+				continue
+			}
+			seenMaps[id] = true
+			mapName, callees, err := nameAndCallees(uint32(id))
+			if err != nil && !errors.Is(err, ErrNotFound) {
+				return nil, err
+			}
+			pending = append(pending, callees...)
+			if mapName == name {
+				found = append(found, uint32(id))
+			}
+		}
+	}
+	slices.Sort(found)
+	return found, nil
+}
+
+// nameAndCallees returns the name of a map, and the programs in it if it is a prog_array.
+func nameAndCallees(id uint32) (name string, callees []uint32, err error) {
+	f, err := Target{ID: id}.openHandle()
+	if err != nil {
+		return "", nil, err
+	}
+	defer unix.Close(f.fd)
+	if f.info.mapType == unix.BPF_MAP_TYPE_PROG_ARRAY {
+		callees, err = readOuter(f.fd, int(f.info.keyBytes), int(f.info.maxEntries))
+	}
+	return unix.ByteSliceToString(f.info.name[:]), callees, err
+}
+
+// attachedTo returns the IDs of the XDP, tc, tcx and netkit programs on an interface of this network
+// namespace.
+func attachedTo(device string) ([]uint32, error) {
+	iface, err := netlink.LinkByName(device)
+	if errors.As(err, new(netlink.LinkNotFoundError)) {
+		return nil, fmt.Errorf("%w: there is no interface %s (ip link)", ErrNotFound, device)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("look up interface %s: %w", device, err)
+	}
+	filters, err := filterPrograms(iface)
+	if err != nil {
+		return nil, fmt.Errorf("list the tc filters of %s: %w", device, err)
+	}
+	queried, err := queryPrograms(iface)
+	if err != nil {
+		return nil, fmt.Errorf("list the tcx programs of %s: %w", device, err)
+	}
+	programs := append(filters, queried...)
+	if xdp := iface.Attrs().Xdp; xdp != nil && xdp.ProgId != 0 {
+		programs = append(programs, xdp.ProgId)
+	}
+	return programs, nil
+}
+
+// filterPrograms returns the programs of the tc filters at the ingress and the egress of an interface.
+func filterPrograms(iface netlink.Link) (programs []uint32, err error) {
+	for _, side := range []uint32{netlink.HANDLE_MIN_INGRESS, netlink.HANDLE_MIN_EGRESS} {
+		filters, err := netlink.FilterList(iface, side)
+		for try := 0; errors.Is(err, netlink.ErrDumpInterrupted) && try < busyTries; try++ {
+			pauseBusy(try)
+			filters, err = netlink.FilterList(iface, side)
+		}
+		if err != nil {
+			return nil, err
+		}
+		for _, filter := range filters {
+			if f, isBPF := filter.(*netlink.BpfFilter); isBPF && f.Id != 0 {
+				programs = append(programs, uint32(f.Id))
+			}
+		}
+	}
+	return programs, nil
+}
+
+// queryPrograms returns the tcx and netkit programs of an interface. The kernel shows the programs
+// of both ends of a netkit pair at its primary end only.
+func queryPrograms(iface netlink.Link) (programs []uint32, err error) {
+	hooks := []ebpf.AttachType{ebpf.AttachTCXIngress, ebpf.AttachTCXEgress}
+	if kit, isNetkit := iface.(*netlink.Netkit); isNetkit && kit.IsPrimary() {
+		hooks = append(hooks, ebpf.AttachNetkitPrimary, ebpf.AttachNetkitPeer)
+	}
+	for _, hook := range hooks {
+		result, err := link.QueryPrograms(link.QueryOptions{Target: iface.Attrs().Index, Attach: hook})
+		switch {
+		case errors.Is(err, unix.EPERM) && DeviceNeedsNetAdmin():
+			return nil, fmt.Errorf("%w: Linux 6.6 to 6.8 show them to CAP_NET_ADMIN only; use a pin path, or run with that capability, too", ErrPermission)
+		case errors.Is(err, unix.EPERM) && kernelIsBefore(6, 6): // The kernel checks the capability before it finds that it has no tcx.
+		case errors.Is(err, unix.EINVAL), errors.Is(err, ebpf.ErrNotSupported): // The kernel has no tcx.
+		case errors.Is(err, unix.ENODEV): // The interface has just been removed.
+		case err != nil:
+			return nil, explainID(err)
+		default:
+			for _, p := range result.Programs {
+				programs = append(programs, uint32(p.ID))
+			}
+		}
+	}
+	return programs, nil
+}
+
+// DeviceNeedsNetAdmin reports whether a dev: target needs CAP_NET_ADMIN beside CAP_SYS_ADMIN. Linux
+// 6.6 added tcx, and BPF_PROG_QUERY accepts CAP_SYS_ADMIN since Linux 6.9.
+func DeviceNeedsNetAdmin() bool { return !kernelIsBefore(6, 6) && kernelIsBefore(6, 9) }
+
+// kernelIsBefore reports whether the kernel's release is older than major.minor. An unknown release is not.
+func kernelIsBefore(major, minor int) bool {
+	var name unix.Utsname
+	if err := unix.Uname(&name); err != nil {
+		return false
+	}
+	release := make([]int, 2)
+	_, err := fmt.Sscanf(unix.ByteSliceToString(name.Release[:]), "%d.%d", &release[0], &release[1])
+	return err == nil && slices.Compare(release, []int{major, minor}) < 0
+}
+
+// extensionsByProgram returns, by program ID, the programs that replace its functions, as libxdp's
+// components do in its dispatcher. Links name their target since Linux 5.13.
+func extensionsByProgram() (map[uint32][]uint32, error) {
+	extensions := make(map[uint32][]uint32)
+	for id := uint32(0); ; {
+		var err error
+		id, err = bpfNextLinkID(id)
+		if errors.Is(err, unix.ENOENT) {
+			return extensions, nil
+		}
+		if err != nil {
+			return nil, err
+		}
+		info, err := bpfLinkInfo(id)
+		if errors.Is(err, fs.ErrPermission) {
+			return nil, err
+		}
+		// Any other error is about one link, which has just ended or is still being attached.
+		if err == nil && info.linkType == unix.BPF_LINK_TYPE_TRACING && isExtension(info.program) {
+			extensions[info.target] = append(extensions[info.target], info.program)
+		}
+	}
+}
+
+// isExtension reports whether a program replaces a function. A program that has ended does not.
+func isExtension(id uint32) bool {
+	p, err := ebpf.NewProgramFromID(ebpf.ProgramID(id))
+	if err != nil {
+		return false
+	}
+	defer p.Close()
+	return p.Type() == ebpf.Extension
+}

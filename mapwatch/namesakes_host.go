@@ -1,0 +1,135 @@
+//go:build linux
+
+package mapwatch
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+
+	"github.com/cilium/ebpf"
+	"golang.org/x/sys/unix"
+)
+
+// Namesakes implements Kernel.
+func (h *Host) Namesakes(name string) ([]Namesake, error) {
+	ids, err := mapsNamed(name)
+	if err != nil || len(ids) == 0 {
+		return nil, err
+	}
+	used, err := h.usedMaps()
+	if err != nil {
+		return nil, fmt.Errorf("list the maps of this host's programs: %w", explainID(err))
+	}
+	namesakes := make([]Namesake, len(ids))
+	for i, id := range ids {
+		namesakes[i] = Namesake{ID: id, Used: used[id]}
+	}
+	return namesakes, nil
+}
+
+// usedMaps returns the IDs of the maps that programs use, apart from the programs of agents.
+func (h *Host) usedMaps() (map[uint32]bool, error) {
+	programs, err := h.Programs()
+	if err != nil { // The iterator needs the kernel's types.
+		return usedMapsByWalk()
+	}
+	used := make(map[uint32]bool)
+	for _, p := range programs {
+		for _, m := range p.Maps {
+			used[m.ID] = true
+		}
+	}
+	return used, nil
+}
+
+// usedMapsByWalk is usedMaps by several system calls for each program, which need CAP_SYS_ADMIN.
+func usedMapsByWalk() (map[uint32]bool, error) {
+	used := make(map[uint32]bool)
+	for id := ebpf.ProgramID(0); ; {
+		var err error
+		id, err = ebpf.ProgramGetNextID(id)
+		if errors.Is(err, fs.ErrNotExist) {
+			return used, nil
+		}
+		if err != nil {
+			return nil, err
+		}
+		info, err := programInfo(id)
+		if errors.Is(err, fs.ErrNotExist) { // The program has just ended.
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		if isOwnProgram(info.Type, info.Name[:min(len(info.Name), NameBytes)]) {
+			continue
+		}
+		maps, _ := info.MapIDs()
+		for _, m := range maps {
+			used[uint32(m)] = true
+		}
+	}
+}
+
+// openName opens the only map that a name: or dev: target fits.
+func (t Target) openName() (int, error) {
+	if t.Device != "" {
+		return t.openOnDevice()
+	}
+	ids, err := mapsNamed(t.Name)
+	switch {
+	case err != nil:
+		return -1, err
+	case len(ids) == 0:
+		return -1, fmt.Errorf("%w: the kernel has no map with this name (bpftool map list)", ErrNotFound)
+	case len(ids) > 1:
+		return -1, Ambiguous(t.Name, ids)
+	}
+	return openID(ids[0])
+}
+
+func (t Target) openOnDevice() (int, error) {
+	ids, err := mapsOnDevice(t.Device, t.Name)
+	switch {
+	case err != nil:
+		return -1, err
+	case len(ids) == 0:
+		return -1, fmt.Errorf("%w: no program on %s uses a map with this name (bpftool net)", ErrNotFound, t.Device)
+	case len(ids) > 1:
+		return -1, fmt.Errorf("%w: the programs on %s use %d maps with this name, IDs %s; detach the outdated program, or use a pin path",
+			ErrAmbiguous, t.Device, len(ids), joinIDs(ids))
+	}
+	return openID(ids[0])
+}
+
+// mapsNamed returns the IDs of all maps with that name.
+func mapsNamed(name string) ([]uint32, error) {
+	var ids []uint32
+	for next := ebpf.MapID(0); ; {
+		var err error
+		next, err = ebpf.MapGetNextID(next)
+		if errors.Is(err, unix.ENOENT) {
+			return ids, nil
+		}
+		if err != nil {
+			return nil, explainID(err)
+		}
+		id := uint32(next)
+		fd, err := bpfMapByID(id)
+		if errors.Is(err, unix.ENOENT) {
+			continue // freed since
+		}
+		if err != nil {
+			return nil, explainID(err)
+		}
+		info, err := bpfMapInfo(fd)
+		unix.Close(fd)
+		if err != nil {
+			return nil, fmt.Errorf("read description of map %d: %w", id, err)
+		}
+		if unix.ByteSliceToString(info.name[:]) == name {
+			ids = append(ids, id)
+		}
+	}
+}
