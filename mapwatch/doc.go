@@ -36,14 +36,14 @@
 // kernel/bpf/Makefile), and offers no callee or tracepoint to hook instead.
 //
 // To open a pin, a process needs the right to read and write the file, and
-// CAP_BPF where the kernel asks for it. To open a map by id: or name:, it needs
+// CAP_BPF where the kernel asks for it. To open a map without a pin, it needs
 // CAP_SYS_ADMIN. Hooks need CAP_BPF and CAP_PERFMON; before Linux 5.12 also
 // CAP_SYSLOG (or a file that has what it is for, see internal/capture/ksym.go), and
 // CAP_SYS_RESOURCE if RLIMIT_MEMLOCK is low. A pinned capture
 // (Options.Pins) needs a writable directory on a BPF file system.
 //
 // So does a Tally: it pins its notes in the directory mapgossip of the file
-// system that has the map's pin (/sys/fs/bpf for id: and name:). They outlast
+// system that has the map's pin (/sys/fs/bpf for other targets). They outlast
 // the process. A Host that has opened a Tally there removes them when their
 // map is gone: see tally_sweep.go.
 //

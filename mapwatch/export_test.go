@@ -87,3 +87,6 @@ func BreakCodeIterator() (repair func()) {
 	_CodeBytes = nil
 	return func() { _CodeBytes = object }
 }
+
+// UsedMapsByWalk is what Namesakes knows of programs on a kernel without types.
+func UsedMapsByWalk() (map[uint32]bool, error) { return usedMapsByWalk() }

@@ -29,6 +29,7 @@ func subject(t *testing.T) conformance.Subject {
 	dir := need.BPFFS(t)
 	h := openHost(t)
 	maps, pins := 0, 0
+	hasNetwork := false
 	s := conformance.Subject{
 		Seed:   seed.Base(),
 		Kernel: h,
@@ -37,6 +38,17 @@ func subject(t *testing.T) conformance.Subject {
 			return newProgram(t, filepath.Join(dir, fmt.Sprintf("map%d", maps)), shape)
 		},
 		Outer: func(t *testing.T, inner ...conformance.Program) string { return pinOuter(t, dir, inner) },
+		Attach: func(t *testing.T, device string, used ...conformance.Program) {
+			if !hasNetwork {
+				hasNetwork = true
+				enterNetwork(t)
+			}
+			var maps []*ebpf.Map
+			for _, p := range used {
+				maps = append(maps, p.(*program).m)
+			}
+			attachXDP(t, device, usesOf(maps...))
+		},
 		Pins: func(*testing.T) string {
 			pins++
 			return filepath.Join(dir, fmt.Sprintf("pins%d", pins))

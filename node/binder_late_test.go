@@ -187,7 +187,7 @@ func TestAwayAfterFill(t *testing.T) {
 	}
 }
 
-// TestTwoMapsOfOneName checks that the agent uses the newer of two maps with the target's name, as long as both exist.
+// TestTwoMapsOfOneName checks that the agent stays with the successor of a map without a program, as long as both exist.
 func TestTwoMapsOfOneName(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 11, simnet.Link{Delay: time.Millisecond})
@@ -199,6 +199,7 @@ func TestTwoMapsOfOneName(t *testing.T) {
 			a.Write(t, i, i)
 		}
 		r.Converge(t, 10*time.Second)
+		kernel.Unload(nodetest.Pin)
 		b.Map = kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/new", Name: "flows"})
 		for i := range 30 {
 			nodetest.Pass(2100 * time.Millisecond)

@@ -9,6 +9,8 @@
 //   - Copies makes several kernel maps one: the inner maps of an outer map, and fallback maps
 //     (option Into).
 //
+// An Opener also decides which of several maps of one name a name: target stands for (Lineage).
+//
 // A Map promises what mapwatch.Map does, and its writes keep local fields. Scans may run on any
 // goroutine; everything that writes belongs to the caller's event loop. The package starts no
 // goroutine and does not decide which version wins. Start reading at Map and Opener.Open.

@@ -280,7 +280,7 @@ func checkInto(m MapConfig) error {
 		return fmt.Errorf("into %w", err)
 	}
 	if _, inner := t.Outer(); !inner && (t.Path == "" || t.IsPattern()) {
-		return fmt.Errorf("into %s: want the path of a pin, or the maps in an outer map: PIN/* or name:NAME/*", m.Into)
+		return fmt.Errorf("into %s: want the path of a pin, or the maps in an outer map: PIN/*, dev:INTERFACE/NAME/* or name:NAME/*", m.Into)
 	}
 	if wrong := NotWithCopies(m.MapOptions); wrong != "" {
 		return fmt.Errorf("into says where entries are written, and does not go with %s: leave one out", wrong)

@@ -36,7 +36,7 @@ func TestProfileOptions(t *testing.T) {
 }
 
 func TestProfileTables(t *testing.T) {
-	for target, table := range map[string]string{"/run/bpf/flows": "/run/bpf/reals", "/run/bpf/flows/*": "/run/bpf/reals", "name:flows/*": "name:reals", "id:7": "name:reals"} {
+	for target, table := range map[string]string{"/run/bpf/flows": "/run/bpf/reals", "/run/bpf/flows/*": "/run/bpf/reals", "dev:eth0/flows/*": "dev:eth0/reals", "name:flows/*": "name:reals", "id:7": "name:reals"} {
 		c, err := WithProfile(MapConfig{Name: "lru_mapping", Target: target, MapOptions: MapOptions{Profile: "katran-v2"}})
 		if err != nil || !strings.Contains(c.Fields, " in "+table+" ") {
 			t.Errorf("%s: %q, %v", target, c.Fields, err)

@@ -29,6 +29,10 @@ type Subject struct {
 	// earlier call has pinned. It returns its path.
 	Outer func(t *testing.T, inner ...Program) string
 
+	// Attach replaces the programs on the network interface "wan" or "lan" by one that uses these
+	// maps. The test opens targets dev: on the calling goroutine only.
+	Attach func(t *testing.T, device string, maps ...Program)
+
 	// Lacks names map types that this kernel does not have.
 	Lacks []string
 
@@ -112,7 +116,8 @@ func mapTests() []test {
 		{"OpenByIDAndName", openByIDAndName, nil},
 		{"NameMustBeTheOnlyOne", nameMustBeTheOnlyOne, nil},
 		{"ReopenFollowsThePath", reopenFollowsThePath, nil},
-		{"ReopenFollowsTheName", reopenFollowsTheName, nil},
+		{"NamesakesAreListed", namesakesAreListed, nil},
+		{"DeviceFollowsItsPrograms", deviceFollowsItsPrograms, nil},
 		{"ReopenOfAnID", reopenOfAnID, nil},
 		{"CloseIsIdempotentAndFinal", closeIsIdempotentAndFinal, nil},
 		{"CloseKeepsOtherHandles", closeKeepsOtherHandles, nil},

@@ -37,6 +37,8 @@ func openRefuses(t *testing.T, s Subject) {
 		"id:0":                   mapwatch.ErrTarget,
 		"id:flows":               mapwatch.ErrTarget,
 		"name:":                  mapwatch.ErrTarget,
+		"dev:eth0":               mapwatch.ErrTarget,
+		"dev:no_such_if/flows":   mapwatch.ErrNotFound,
 		"name:0123456789abcdef":  mapwatch.ErrNotFound,
 		p.Target() + "/":         mapwatch.ErrTarget,
 		p.Target() + "_missing":  mapwatch.ErrNotFound,
@@ -274,23 +276,6 @@ func reopenFollowsThePath(t *testing.T, s Subject) {
 	if _, err := s.Kernel.Reopen(stranger{}); err == nil {
 		t.Error("a map of another kernel was opened again")
 	}
-}
-
-// reopenFollowsTheName: an open map still has its name, but does not count.
-func reopenFollowsTheName(t *testing.T, s Subject) {
-	p, m := s.create(t, 4, 4, 4)
-	byName := s.open(t, "name:"+m.Shape().Name)
-	s.refuseReopen(t, "a name that no other map has", byName)
-	p = p.Replace(t)
-	second := s.open(t, p.Target())
-	if second.Shape().ID == m.Shape().ID {
-		t.Fatal("the map was not replaced")
-	}
-	_, err := s.Kernel.Open("name:" + m.Shape().Name)
-	wantError(t, "open of a name that two maps have", err, mapwatch.ErrNotFound)
-	s.reopen(t, byName, second.Shape())
-	s.open(t, p.Replace(t).Target())
-	s.refuseReopen(t, "a name that two other maps have", byName)
 }
 
 func reopenOfAnID(t *testing.T, s Subject) {

@@ -52,6 +52,13 @@ func subject(t *testing.T) (conformance.Subject, *fake.Kernel) {
 			k.SetInner("/pins/outer", maps...)
 			return "/pins/outer"
 		},
+		Attach: func(_ *testing.T, device string, used ...conformance.Program) {
+			var maps []*fake.Map
+			for _, p := range used {
+				maps = append(maps, p.(program).m)
+			}
+			k.Attach(device, maps...)
+		},
 		Pins: func(*testing.T) string {
 			pins++
 			return fmt.Sprintf("/pins/dir%d", pins)

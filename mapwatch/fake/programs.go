@@ -1,7 +1,9 @@
 package fake
 
 import (
+	"cmp"
 	"fmt"
+	"path"
 	"slices"
 
 	"github.com/mapgossip/mapgossip/mapwatch"
@@ -39,7 +41,7 @@ func (k *Kernel) isUsedLocked(m *Map) bool {
 	return false
 }
 
-// Namesakes implements mapwatch.Kernel.
+// Namesakes implements mapwatch.Kernel. An outer map has the name of its pin.
 func (k *Kernel) Namesakes(name string) (namesakes []mapwatch.Namesake, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -48,6 +50,12 @@ func (k *Kernel) Namesakes(name string) (namesakes []mapwatch.Namesake, err erro
 			namesakes = append(namesakes, mapwatch.Namesake{ID: m.shape.ID, Used: k.isUsedLocked(m)})
 		}
 	}
+	for pin, id := range k.outerIDs {
+		if path.Base(pin) == name {
+			namesakes = append(namesakes, mapwatch.Namesake{ID: id, Used: true})
+		}
+	}
+	slices.SortFunc(namesakes, func(a, b mapwatch.Namesake) int { return cmp.Compare(a.ID, b.ID) })
 	return namesakes, nil
 }
 

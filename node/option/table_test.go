@@ -23,6 +23,8 @@ func TestDefaultName(t *testing.T) {
 	for text, want := range map[string][2]string{
 		"/sys/fs/bpf/flows":         {"flows", "/sys/fs/bpf/flows"},
 		"name:flows,key=ipv4":       {"flows", "name:flows"},
+		"dev:eth0/flows":            {"flows", "dev:eth0/flows"},
+		"dev:eth0/flows/*":          {"flows", "dev:eth0/flows/*"},
 		"name:flows/*":              {"flows", "name:flows/*"},
 		"name:more_than_15_bytes":   {"more_than_15_bytes", "name:more_than_15_bytes"},
 		"name:flows=/sys/fs/bpf/ct": {"name:flows", "/sys/fs/bpf/ct"},
