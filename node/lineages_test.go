@@ -183,3 +183,20 @@ func TestSuccessorIsLeftToItsLoader(t *testing.T) {
 		})
 	}
 }
+
+func TestNamesakesAtTheStart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := nodetest.New(t, 11, simnet.Link{Delay: time.Millisecond})
+		l := loaders{peer: r.Add(), Host: r.PrepareHost(1)}
+		l.peer.Write(t, 1, 1)
+		l.Kernel.Unpin(nodetest.Pin)
+		l.load("wan")
+		other := l.loadOther(t)
+		l.Config.Maps[0].Target = "name:flows"
+		l.Up()
+		l.wantApart(t, other)
+		l.wantAdvice(t, "2 maps have this name")
+		l.Kernel.Attach("wan")
+		l.wantApart(t, other)
+	})
+}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
@@ -55,7 +56,13 @@ func (l *Lineage) choose(name string, all []mapwatch.Namesake, now int64) (uint3
 		return 0, mapwatch.Ambiguous(name, successors)
 	case len(successors) == 0 && own >= 0:
 		return l.Own, nil
-	case len(successors) == 0 && len(all) > 0:
+	case len(successors) == 0 && len(all) > 1:
+		var ids []uint32
+		for _, m := range all {
+			ids = append(ids, m.ID)
+		}
+		return 0, mapwatch.Ambiguous(name, ids)
+	case len(successors) == 0 && len(all) == 1:
 		return 0, fmt.Errorf("%w: map %d has this name, but may belong to another instance of the loader; use dev:INTERFACE/%s or a pin path, "+
 			"or stop all instances for %v and start the right one first", mapwatch.ErrAmbiguous, all[0].ID, name, longestUpgrade)
 	case len(successors) == 0:
@@ -184,53 +191,62 @@ func LineageName(target string) string {
 	return t.Name
 }
 
-// resolve returns the ID of the map that name:NAME stands for now, and whether it has no namesake.
-func (o *Opener) resolve(name string) (id uint32, alone bool, err error) {
+// resolve returns the ID of the map that name:NAME stands for now. kernelAgrees means that the
+// kernel's own lookup of the name has the same result, be it a map or an error.
+func (o *Opener) resolve(name string) (id uint32, kernelAgrees bool, err error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.lineages[name] == nil {
 		o.setLineage(name, Lineage{})
 	}
 	l := o.lineages[name]
+	hasNoPast := l.Own == 0 && len(l.Rivals) == 0
 	all := []mapwatch.Namesake{{ID: l.Own}}
 	// Programs do not matter for a map without a namesake, and listing them is expensive.
 	if d, err := o.Kernel.Describe(mapwatch.Target{Name: name}.String()); err != nil || d.ID != l.Own {
 		all, err = o.Kernel.Namesakes(name)
 		if err != nil {
-			return 0, false, err
+			return 0, hasNoPast, err
 		}
 	}
 	id, err = l.choose(name, all, o.Kernel.Now())
-	return id, len(all) == 1, err
+	isAlone := err == nil && len(all) == 1
+	return id, hasNoPast || isAlone, err
+}
+
+// locate returns the target under which the kernel finds what a configured target stands for. That
+// is the configured target wherever possible, so that errors and reports show it.
+func (o *Opener) locate(target string) (string, error) {
+	name := LineageName(target)
+	if name == "" {
+		return target, nil
+	}
+	id, kernelAgrees, err := o.resolve(name)
+	switch {
+	case kernelAgrees:
+		return target, nil
+	case err != nil:
+		return "", fmt.Errorf("open map %s: %w", target, err)
+	}
+	return mapwatch.Target{ID: id, Inner: option.IsInner(target)}.String(), nil
 }
 
 // open is Kernel.Open, but follows the lineage of a name: target.
 func (o *Opener) open(target string) (mapwatch.Map, error) {
-	name := LineageName(target)
-	if name == "" {
-		return o.Kernel.Open(target)
-	}
-	id, alone, err := o.resolve(name)
+	located, err := o.locate(target)
 	if err != nil {
-		return nil, fmt.Errorf("open map %s: %w", target, err)
+		return nil, err
 	}
-	if alone { // The map's errors then show the configured target.
-		return o.Kernel.Open(target)
-	}
-	return o.Kernel.Open(mapwatch.Target{ID: id}.String())
+	return o.Kernel.Open(located)
 }
 
 // inner is Kernel.Inner, but follows the lineage of a target name:NAME/*.
 func (o *Opener) inner(target string) ([]string, error) {
-	name := LineageName(target)
-	if name == "" {
-		return o.Kernel.Inner(target)
-	}
-	id, _, err := o.resolve(name)
+	located, err := o.locate(target)
 	if err != nil {
-		return nil, fmt.Errorf("find inner maps %s: %w", target, err)
+		return nil, err
 	}
-	return o.Kernel.Inner(mapwatch.Target{ID: id, Inner: true}.String())
+	return o.Kernel.Inner(located)
 }
 
 // current is m.Current for a kernel map that open has returned for target.

@@ -207,9 +207,9 @@ func (k *Kernel) Inner(text string) ([]string, error) {
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for path, id := range k.outerIDs {
-		if id == outer.ID {
-			outer = mapwatch.Target{Path: path}
+	for pin, id := range k.outerIDs {
+		if id == outer.ID || (outer.Device == "" && outer.Name == path.Base(pin)) {
+			outer = mapwatch.Target{Path: pin}
 		}
 	}
 	maps, ok := k.outer[outer.Path]
