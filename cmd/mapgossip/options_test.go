@@ -100,7 +100,7 @@ func TestBadUsage(t *testing.T) {
 		stderr []string // lines, without "mapgossip: "
 	}{
 		{args: []string{"agent", "--node", "n"}, stderr: []string{"no map to replicate: give --map NAME=TARGET at least once, or --config FILE"}},
-		{args: []string{"agent", "--map", "flows", "--node", "n"}, stderr: []string{`map "flows": want an absolute pin path, name:NAME or NAME=TARGET`}},
+		{args: []string{"agent", "--map", "flows", "--node", "n"}, stderr: []string{`map "flows": want an absolute pin path, dev:INTERFACE/NAME, name:NAME or NAME=TARGET`}},
 		{args: with("--map", "b=id:2,colour=red"), stderr: []string{`map b: unknown option "colour": a comma separates options, which are fields=FIELD:KIND, types=FILE, direction=both|send|receive, events=all|update|delete, evict=local|delete, deletes=all|newest|none, apply=now|takeover, percpu=same|any|sum, key=KIND, loader=fresh|copies, convert=on|off, idle-timeout=DURATION, refresh=DURATION, expire=DURATION, timer=DURATION, keeps=MAP=KEY, free=LIST=PORT, only=CONDITION, into=TARGET, inner=same, group=NAME, profile=NAME, exclude=PATTERN and members=NODE`}},
 		{args: with("--map", "b=id:2,direction=up"), stderr: []string{`map b: direction "up": want both, send or receive`}},
 		{args: with("--map", "b=id:2,expire=5"), stderr: []string{`map b: expire "5": want a duration above zero with its unit, such as 20s or 5m; leave it out to turn it off`}},

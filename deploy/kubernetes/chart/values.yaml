@@ -85,7 +85,7 @@ resources:
     cpu: 50m
     memory: 128Mi # more if maps have millions of entries
 
-# Linux before 5.12 needs SYSLOG too, before 5.11 SYS_RESOURCE. Maps named by id: or name:
+# Linux before 5.12 needs SYSLOG too, before 5.11 SYS_RESOURCE. Maps named by dev:, name: or id:
 # need SYS_ADMIN. Reading a map's BTF types needs PERFMON, and before Linux 5.13 SYS_ADMIN.
 capabilities: [BPF, PERFMON]
 
