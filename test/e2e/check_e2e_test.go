@@ -26,7 +26,7 @@ const (
 	checkHTTP    = `http +127\.0\.0\.1:7947: free`
 	checkMetrics = `metrics +off`
 	checkReady   = `result +ready to run, with %s above; nothing was sent, nothing was changed`
-	checkNoUser  = `warning +no program uses map check: load yours`
+	checkNoUser  = `warning +no program uses map check: that is fine if only user space needs the map`
 	checkNoList  = `warning +it is not known which other maps the programs use: list the programs of this host: .*`
 	checkNoCode  = `warning +map check: it is not known what programs store in it: .*`
 	checkWaits   = `result +the agent would start, and wait for 1 of 1 map; nothing was sent, nothing was changed`

@@ -173,7 +173,7 @@ func (c *incidents) say(format string, args ...any) {
 func (c *incidents) ask(host int, command string) string {
 	cmd := shared.hosts[host].Command(c.t.Context(), "sh", "-c", "export MAPGOSSIP_WIDE=false; "+command)
 	out, _ := cmd.CombinedOutput() // a command that fails says why, which is what is looked for
-	text := strings.Replace(string(out), "  - no program uses map flows: load yours\n", "", 1)
+	text := strings.Replace(string(out), "  - no program uses map flows: that is fine if only user space needs the map\n", "", 1)
 	text = strings.Replace(text, "of cluster "+clusterName(c.t), "of cluster mapgossip", 1) // Readers have the default name.
 	return strings.TrimSuffix(text, "\nwhat to do\n")
 }

@@ -465,3 +465,17 @@ type insertsIntoOuter struct{ *agent }
 func (insertsIntoOuter) Uses(context.Context, []uint32) ([]code.Use, error) {
 	return []code.Use{{Member: code.Member{Map: 3, Key: true, Bytes: 8}, Does: code.Inserts}}, nil
 }
+
+// TestAdviceForAnUnusedMap checks that only a map that has had a program gets the advice to load one.
+func TestAdviceForAnUnusedMap(t *testing.T) {
+	for _, hadProgram := range []bool{false, true} {
+		a := newAgent("")
+		a.Kernel.Unload(dir + "flows")
+		s := a.onHost(3)
+		s.Maps[0].HadProgram = hadProgram
+		r, _ := Run(t.Context(), s)
+		if list := r.Findings.OfCode(status.CodeUnusedMap); len(list) != 1 || strings.Contains(list[0].Remedy, "load") != hadProgram {
+			t.Errorf("the map had a program: %t: %+v", hadProgram, list)
+		}
+	}
+}
