@@ -299,6 +299,7 @@ func (x *countsFeature) counting(c *counts) reconcile.Counting {
 		how.SharedBefore = c.of.ranBefore || c.store.ranBefore || x.progress.cluster.Layouts(c.of.Name) != nil
 	}
 	how.SendOnly, how.ReceiveOnly = c.of.Direction == DirectionSend, c.of.Direction == DirectionReceive
+	how.LocalDeletes = c.of.Events == EventsUpdate
 	return how
 }
 

@@ -450,3 +450,41 @@ func (hosts quotaHosts) playRound(t *testing.T, random *rand.Rand, exact bool, b
 	hosts[0].Rig.Net.Heal()
 	return added, seen, copied
 }
+
+// TestLocalDeleteIsNoReset checks that a delete which events=update keeps local leaves the sum alone,
+// also if the element is back before the agent has seen the delete.
+func TestLocalDeleteIsNoReset(t *testing.T) {
+	for name, test := range map[string]struct {
+		lower func(*testing.T, *nodetest.Host)
+		pause time.Duration
+		least uint64 // What a program adds before the agent has seen the fall may be lost.
+	}{
+		"a delete":               {deleteQuota, 30 * time.Second, 301},
+		"a delete between reads": {deleteQuota, 0, 300},
+		"a write of zero":        {func(t *testing.T, l *nodetest.Host) { writeQuota(t, l, 0) }, 30 * time.Second, 301},
+	} {
+		for _, capture := range []mapwatch.Mode{mapwatch.ModeAuto, mapwatch.ModeScan} {
+			t.Run(name+" "+string(capture), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					hosts := startQuota(t, 1, quotaFields, func(c *node.Config) {
+						c.Capture = capture
+						c.Maps[0].Events = node.EventsUpdate
+					})
+					hosts.add(t, 100)
+					hosts.want(t, "at first", 300)
+					test.lower(t, hosts[0])
+					if test.pause > 0 {
+						nodetest.Pass(test.pause)
+					}
+					addQuota(t, hosts[0], 1)
+					sum := hosts.settle(t)
+					if sum < test.least || sum > 301 {
+						t.Fatalf("the hosts count %d, want %d to 301", sum, test.least)
+					}
+					hosts.add(t, 10)
+					hosts.want(t, "after further additions", sum+30)
+				})
+			})
+		}
+	}
+}

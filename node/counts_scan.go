@@ -142,12 +142,24 @@ func (s *countScan) done(read feature.CountsRead) {
 	c := s.c
 	if s.seen != nil {
 		s.readZeros(read)
+	} else if s.how.LocalDeletes {
+		s.touchDeleted(read.Gone)
 	}
 	c.sums.ReadDeferred()
 	c.sums.EndOrphans(&s.how)
 	s.x.exchange(c, c.recount)
 	if s.judges {
 		c.sums.SetProvenance(nil)
+	}
+}
+
+// touchDeleted queues the elements that programs have deleted on this host only. The exchange removes
+// their notes, so that all of the next element with the same key counts.
+func (s *countScan) touchDeleted(keys []byte) {
+	for key := range slices.Chunk(keys, s.kernel.Shape().KeyBytes) {
+		if element, known := s.sharedKey(key); known {
+			s.c.sums.Touch(element)
+		}
 	}
 }
 

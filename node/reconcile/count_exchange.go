@@ -37,6 +37,9 @@ type Counting struct {
 	SendOnly    bool // The kernel map has only what this host counts.
 	ReceiveOnly bool // What this host's programs do to counters is not published.
 	Synced      bool // The store has what a running member had, if there is any.
+	// LocalDeletes says that this host's deletes are not replicated. A fall of a rising counter is then
+	// no reset, because a program may have deleted the element and created it again.
+	LocalDeletes bool
 	// Idle says that the map holds connections, and that this host has shown no traffic. See Exchanged.
 	Idle bool
 	// Exchanged is the boot time at which the kernel finished the latest operations of Counts.Due.
@@ -287,7 +290,7 @@ func (c *Counts) resolve(op mapwatch.TallyOp, element *mapwatch.TallyMismatch, h
 		if reset == nil && element.Unnoted != 0 {
 			raised = c.adopt(op.Key, element, outdated, added, how)
 		}
-		if reset != nil && how.Evicts && !how.hasWrapped(&op, element) {
+		if reset != nil && (how.Evicts || how.LocalDeletes) && !how.hasWrapped(&op, element) {
 			reset = nil
 			clear(added)
 			if c.sums[string(op.Key)].isNew {
