@@ -146,6 +146,9 @@ func (r *Reader) put(m member, v value, sources []set, inPlace bool) {
 			r.note(t.member, IsDuration, Unit{}, false)
 		}
 	}
+	if !noted && v.restart.to == 0 && slices.Contains(v.terms[:], term{m, 1}) {
+		r.note(m, Accumulates, Unit{}, inPlace)
+	}
 	for _, to := range r.members(m) {
 		r.fill(store{to, inPlace, noted}, r.ofMap(sources, m.of, to.Map))
 	}

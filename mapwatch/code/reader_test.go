@@ -80,7 +80,7 @@ func TestRead(t *testing.T) {
 		"how long it may live": {asm.Instructions{clock, load(asm.R1, 16), asm.Add.Reg(zero, asm.R1), store(8)},
 			"value[8:16]: stores an end (in place)\nvalue[16:24]: is a duration"},
 		"age":            {asm.Instructions{clock, load(asm.R1, 0), asm.Sub.Reg(zero, asm.R1), store(8)}, "value[0:8]: may be a time\nvalue[8:16]: stores something else (in place)"},
-		"a sum of times": {asm.Instructions{clock, load(asm.R1, 8), asm.Add.Reg(zero, asm.R1), store(8)}, "value[8:16]: stores something else (in place)"},
+		"a sum of times": {asm.Instructions{clock, load(asm.R1, 8), asm.Add.Reg(zero, asm.R1), store(8)}, "value[8:16]: stores something else (in place)\nvalue[8:16]: accumulates (in place)"},
 		"cookie":         {asm.Instructions{clock, load(asm.R1, 0), asm.Xor.Reg(zero, asm.R1), store(8)}, "value[8:16]: stores something else (in place)"},
 		"idle for too long": {asm.Instructions{clock, load(asm.R1, 0), asm.Sub.Reg(zero, asm.R1), asm.JGT.Imm(zero, 1e9, "end")},
 			"value[0:8]: compares with the clock\nvalue[0:8]: times out after 1s"},

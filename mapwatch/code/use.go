@@ -55,6 +55,7 @@ const (
 	Escapes                          // user space wrote it, and it goes to a function that is not known, or through a pointer that was lost
 	TakesPort                        // two bytes of the key are an element of the queue Use.From
 	MakesKeys                        // programs write it in an array, and it goes into the keys of a table that they insert into
+	Accumulates                      // adds the clock, an age or another member to it. The result need not be a counter
 )
 
 // Affects reports whether the content of a map may change what happens to a packet. It is true
@@ -183,7 +184,7 @@ func (m Member) String() string {
 func (u Use) String() string {
 	text := fmt.Sprintf("%s: %s", u.Member, [...]string{"?", "stores the clock", "stores an end", "stores never", "stores the interface",
 		"stores something else", "adds", "subtracts", "compares with the clock", "is a duration", "reads", "inserts", "copies", "goes round", "times out", "goes round", "deletes by a timer",
-		"is inert", "is used in turn by", "goes into packets", "is an interface", "may be a time", "stores something unknown", "escapes", "takes the port", "goes into keys"}[u.Does])
+		"is inert", "is used in turn by", "goes into packets", "is an interface", "may be a time", "stores something unknown", "escapes", "takes the port", "goes into keys", "accumulates"}[u.Does])
 	switch {
 	case u.Does == Copies, u.Does == InTurn, u.Does == TakesPort:
 		text += " " + u.From.String()
