@@ -20,6 +20,7 @@ func newCandidate(o *observation) *candidate {
 	c := &candidate{observation: o, Proposal: Proposal{Because: make(map[string]string), Withheld: make(map[string]string)}}
 	c.Name = option.NameOf(o.target)
 	c.Target = o.target
+	c.addsUp = o.isSum()
 	if t, err := mapwatch.ParseTarget(strings.TrimSuffix(o.target, "/*")); err == nil && t.Path == "" {
 		c.Name = cmp.Or(o.shape.Name, t.Name, "map")
 	}

@@ -46,6 +46,8 @@ func ProposeProfiles(kernel mapwatch.Kernel, all []Proposal) (revised []Proposal
 				misfit = m.FitsTables(types)
 			}
 			switch {
+			case known.Name == bpftraceProfile && !p.addsUp:
+				p = Proposal{MapConfig: option.MapConfig{Name: p.Name, Target: p.Target}, Why: "a map of bpftrace that hosts cannot add up; " + seeNotes(known)}
 			case known.Suggest == profile.Mention && misfit == nil:
 				p.Why = p.Why + "; " + seeNotes(known)
 				p.Key = m.Options["key"]

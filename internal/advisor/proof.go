@@ -46,7 +46,10 @@ func (p Proof) field(w *sample.Watched) schema.Field {
 }
 
 // IsExempt reports whether the configuration overrules every proof about a map.
-func IsExempt(c option.Parsed) bool { return c.Profile != "" || option.IsVouchedFor(c) }
+func IsExempt(c option.Parsed) bool {
+	knowsMap := c.Profile != "" && c.Profile != bpftraceProfile
+	return knowsMap || option.IsVouchedFor(c)
+}
 
 // Prove returns what the uses of one map prove. types has the meaning of option.MapOptions.Types.
 func Prove(m TypedMap, types string, uses []code.Use) []Proof {
@@ -57,6 +60,9 @@ func Prove(m TypedMap, types string, uses []code.Use) []Proof {
 
 // prove is Prove for the types and uses of some samples.
 func prove(w *sample.Watched, shape mapwatch.Shape) (proofs []Proof) {
+	if isAggregation(shape) {
+		w = &sample.Watched{Key: w.Key, Value: w.Value, Uses: asAdditions(w.Uses)}
+	}
 	for _, p := range sample.Prove(w, subjectOf(shape.Name, shape, true, nil)) {
 		line := p.Field.Name + ": " + p.Field.String()
 		proofs = append(proofs, Proof{Key: p.Key, At: p.At, Bytes: p.Bytes, Nature: p.Nature, Line: line, Restarts: p.Restarts, Role: p.Role})
@@ -73,12 +79,17 @@ func MergeProofs(older, newer []Proof) []Proof {
 	return slices.Concat(newer, kept)
 }
 
-// Hold returns the finding that holds a map back, if c has no field for the bytes of some proof.
+// Hold returns the finding that holds a map back, if c has no field for the bytes of some proof, or
+// if c has the profile bpftrace and no proof shows a counter.
 func Hold(m TypedMap, c option.Parsed, proofs []Proof) (f status.Finding, held bool) {
-	if len(proofs) == 0 {
+	needsSum := c.Profile == bpftraceProfile && !IsExempt(c)
+	if len(proofs) == 0 && !needsSum {
 		return f, false
 	}
 	w, _ := newSamples(m, c.Types) // The agent reports a wrong types file when it binds the map.
+	if needsSum && !provesSum(w, proofs) {
+		return status.Finding{Code: status.CodeHeldBack, Map: c.Name, Evidence: "map " + c.Name + " is held back, because " + noSum, Remedy: noSumRemedy}, true
+	}
 	h := newHold(w, m.Shape(), c, proofs)
 	if len(h.open) == 0 {
 		return f, false

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/test/nodetest"
@@ -16,6 +17,7 @@ import (
 func steadyModels() []steadyModel {
 	return []steadyModel{
 		{profile: "blixt", load: modelBlixt, capacity: 128},
+		{profile: "bpftrace", load: modelBpftrace, capacity: 600, lingers: allLinger},
 		{profile: "calico", load: modelCalico, capacity: 300, lingers: inheritedLinger},
 		{profile: "cilium-dsr", load: modelCiliumDSR, capacity: 600},
 		{profile: "cilium-egress", load: modelCiliumEgress, capacity: 600},
@@ -267,6 +269,17 @@ func modelXDPFilter(h *steadyHost) steadyProgram {
 	return &flowModel{h: h, onPacket: count, elements: func(f *steadyFlow) []modelElement {
 		return []modelElement{{m, words{0: f.id}.bytes(4), bytes.Repeat(binary.NativeEndian.AppendUint64(nil, 1), m.Shape().CPUs)}}
 	}}
+}
+
+// modelBpftrace counts the packets of each connection on the first CPU, and deletes no key.
+func modelBpftrace(h *steadyHost) steadyProgram {
+	m := h.share(h.pin("AT_packets", mapwatch.TypePerCPUHash, 8, 8, 600), node.MapOptions{})
+	m.SetUses(code.Use{Member: code.Member{Bytes: 8}, Does: code.Adds})
+	count := func(v []byte) { binary.NativeEndian.PutUint64(v, binary.NativeEndian.Uint64(v)+1) }
+	return &flowModel{h: h, onPacket: count, onClose: count, expired: func([]byte) bool { return false },
+		elements: func(f *steadyFlow) []modelElement {
+			return []modelElement{{m, words{0: f.id}.bytes(8), make([]byte, m.Shape().ElementBytes())}}
+		}}
 }
 
 // ciliumFlows sets the deadline of a connection with each packet: 8,000 s ahead, or 10 s after a close.

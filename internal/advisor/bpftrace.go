@@ -1,0 +1,55 @@
+package advisor
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/mapgossip/mapgossip/internal/advisor/sample"
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/code"
+)
+
+// Other profiles know a map by its name. bpftrace's users choose the names, and its count() and its
+// max() have maps of the same shape. So this profile applies only if the code proves a counter.
+
+const (
+	bpftraceProfile = "bpftrace"
+
+	// noSum says why the profile does not apply to a map, in words that follow "because".
+	noSum = "its programs are not seen to only add to it, as bpftrace's count(), sum(), avg(), stats(), hist() and lhist() do"
+	// noSumRemedy is the remedy for noSum.
+	noSumRemedy = "hosts cannot add up min(), max() or a sum() that subtracts, so share another map of the script. " +
+		"If the script is only starting, wait"
+)
+
+// isAggregation reports whether a map looks like one of bpftrace's aggregations, such as count().
+func isAggregation(shape mapwatch.Shape) bool {
+	return strings.HasPrefix(shape.Name, "AT_") && shape.IsPerCPU() && shape.ValueBytes == 8
+}
+
+// asAdditions returns the uses of an aggregation, with each accumulation as an addition. Only sum()
+// and its kin accumulate there, as in sum(nsecs - @start[tid]).
+func asAdditions(uses []code.Use) []code.Use {
+	uses = slices.Clone(uses)
+	for i, u := range uses {
+		if u.Does == code.Accumulates {
+			uses[i].Does = code.Adds
+		}
+	}
+	return uses
+}
+
+// provesSum reports whether the proofs show that the value of a map is a counter that only rises.
+func provesSum(w *sample.Watched, proofs []Proof) bool {
+	return slices.ContainsFunc(proofs, func(p Proof) bool { return p.Nature == sample.IsCounter && p.field(w).Up })
+}
+
+// isSum reports whether an agent would replicate the map with the profile bpftrace.
+func (o *observation) isSum() bool {
+	if o.samples == nil || !isAggregation(o.shape) {
+		return false
+	}
+	proofs := prove(o.samples, o.shape)
+	hasHostKey := slices.ContainsFunc(proofs, func(p Proof) bool { return p.Key })
+	return provesSum(o.samples, proofs) && !hasHostKey
+}
