@@ -100,6 +100,10 @@ soak-nat: # a NAT with real packets between namespaces of this machine
 soak-tutorial: example-tools # the commands of docs/tutorial.md, in network namespaces of this machine
 	$(ROOTTEST) -tags e2e ./test/manual/tutorial
 
+soak-bpftrace: # the recipe of docs/programs.md, on three emulated hosts
+	@$(INSTALL) bpftrace
+	$(ROOTTEST) -tags e2e ./test/manual/bpftrace
+
 # The package fail2ban enables a service that would ban this machine's own SSH clients, so a new installation is disabled.
 soak-blocklist:
 	@had=$$(command -v fail2ban-client || true); $(INSTALL) xdp-filter fail2ban-client curl ping ip; \

@@ -19,7 +19,7 @@ jobs:
           - packages sockets simulation upgrade upgrade-fexit
           - combinations-fexit
           - explore chaos-2 crowds
-          - hosts programs churn lab
+          - hosts programs bpftrace churn lab
           - scale thousand five-thousand
           - page release chart bench fresh-bookworm
           - debian selinux
