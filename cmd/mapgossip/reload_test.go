@@ -1,8 +1,10 @@
 package main
 
 import (
+	"bufio"
 	"fmt"
 	"maps"
+	"os"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -177,4 +179,25 @@ func TestReloadUnderLoad(t *testing.T) {
 			t.Errorf("%s refused a reload", p.Name)
 		}
 	}
+}
+
+// A configuration tool may reload an agent that it has just restarted.
+func TestReloadDuringStart(t *testing.T) {
+	file := writeFile(t, "capture: scan\nmaps:\n  - target: "+need.BPFFS(t)+"/flows\n", 0o600)
+	log, stderr, err := os.Pipe()
+	must(t, err)
+	defer log.Close()
+	a := startAgentLogging(t, stderr, nil, "a", "--config", file, "--log-level", "debug")
+	must(t, stderr.Close()) // The log then ends with the agent.
+	must(t, log.SetReadDeadline(time.Now().Add(patience)))
+	lines := bufio.NewScanner(log)
+	lines.Scan()
+	a.Send(t, syscall.SIGHUP)
+	for lines.Scan() {
+		if strings.Contains(lines.Text(), reloaded) {
+			return
+		}
+	}
+	a.WantRunning(t)
+	t.Errorf("the agent has not reloaded: %v", lines.Err())
 }
