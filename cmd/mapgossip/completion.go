@@ -55,10 +55,6 @@ func complete(ctx context.Context, words []string, env config.Environment, stdou
 	prefix := "" // of each candidate, because the shell replaces the whole word
 	if flag, value, ok := strings.Cut(word, "="); ok && strings.HasPrefix(flag, "--") {
 		before, word, prefix = append(slices.Clone(before), flag), value, flag+"="
-	} else if word == "=" { // bash splits words at =
-		word = ""
-	} else if n := len(before); n > 1 && before[n-1] == "=" {
-		before = before[:n-1]
 	}
 	for _, c := range candidates(ctx, before, word, env) {
 		if strings.HasPrefix(c, word) || c == completeFiles {

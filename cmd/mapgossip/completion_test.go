@@ -2,6 +2,7 @@ package main
 
 import (
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -31,8 +32,6 @@ func TestComplete(t *testing.T) {
 		{"dump -o |", "table json"},
 		{"dump --output j|", "json"},
 		{"dump --output=j|", "--output=json"},
-		{"dump --output = j|", "json"},
-		{"dump --output =|", "table json"},
 		{"dump --tombstones a|", "acl"},
 		{"diff flows |", "lb-2 lb-3"},
 		{"put |", "flows acl"},
@@ -75,4 +74,22 @@ func script(t *testing.T, shell string) string {
 	b, err := os.ReadFile(filepath.Join("completion", shell))
 	must(t, err)
 	return string(b)
+}
+
+// bash splits words at = and at colons, and replaces only the last part.
+func TestBashCompletesWholeWords(t *testing.T) {
+	const echo = `mapgossip() { shift; local IFS=,; [[ $* == "$WORDS" ]] && echo "${!#}x"; }
+COMP_POINT=${#COMP_LINE}; _mapgossip mapgossip "$PART"; printf %s "${COMPREPLY[*]}"`
+	for _, c := range []struct{ line, part, words, want string }{
+		{"mapgossip get --http 127.0.0.1:7947 b", "b", "get,--http,127.0.0.1:7947,b", "bx"},
+		{"mapgossip get --http=[::1]:7947  ", "", "get,--http=[::1]:7947,", "x"},
+		{"mapgossip dump --output=j", "j", "dump,--output=j", "jx"},
+		{"mapgossip dump --output=", "", "dump,--output=", "x"},
+	} {
+		bash := exec.Command("bash", "-c", script(t, "bash")+echo)
+		bash.Env = []string{"COMP_LINE=" + c.line, "PART=" + c.part, "WORDS=" + c.words}
+		if got, err := bash.CombinedOutput(); string(got) != c.want {
+			t.Errorf("%q: got %q, %v; want %q", c.line, got, err, c.want)
+		}
+	}
 }
