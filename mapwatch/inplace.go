@@ -7,6 +7,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/cilium/ebpf"
@@ -100,6 +101,10 @@ func openInPlace(m *hostMap, value layout.Layout) (*inPlace, error) {
 func explainNoInPlace(s Shape, value layout.Layout, err error) error {
 	var verifier *ebpf.VerifierError
 	refused := errors.As(err, &verifier)
+	// The verifier's log is the only sign of a map that Linux 6.18 has made exclusive.
+	if refused && slices.ContainsFunc(verifier.Log, func(line string) bool { return strings.Contains(line, "excl_prog_hash") }) {
+		return fmt.Errorf("%w: the map is exclusive to one program, so no program of the agent may use it: create it without excl_prog_hash", ErrUnsupported)
+	}
 	// Without CAP_PERFMON, the verifier also follows branches that are never taken.
 	if missing, _ := sys.MissingCapabilities(); len(missing) > 0 && (refused || errors.Is(err, unix.EPERM)) {
 		return fmt.Errorf("%w: run with %s", ErrPermission, strings.Join(missing, " and "))

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 	"time"
+	"unsafe"
 
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/asm"
@@ -317,5 +318,38 @@ func TestKeepFillsAMap(t *testing.T) {
 		if got, err := m.Lookup(op.Key); err != nil || !bytes.Equal(got, op.Value) {
 			t.Fatalf("key %x has value %x, want the same: %v", op.Key, got, err)
 		}
+	}
+}
+
+func TestInPlaceNamesExclusiveMap(t *testing.T) {
+	need.Root(t)
+	need.Kernel(t, 6, 18)
+	var hash [32]byte
+	create := struct {
+		mapType, keyBytes, valueBytes, maxEntries uint32
+		_                                         [64]byte
+		hash                                      unsafe.Pointer
+		hashBytes                                 uint32
+	}{mapType: uint32(ebpf.Hash), keyBytes: 4, valueBytes: 8, maxEntries: 1, hash: unsafe.Pointer(&hash), hashBytes: uint32(len(hash))}
+	fd, _, errno := unix.Syscall(unix.SYS_BPF, unix.BPF_MAP_CREATE, uintptr(unsafe.Pointer(&create)), unsafe.Sizeof(create))
+	if errno != 0 {
+		t.Fatal(errno)
+	}
+	created, err := ebpf.NewMapFromFD(int(fd))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer created.Close()
+	pin := need.BPFFS(t) + "/exclusive"
+	if err := created.Pin(pin); err != nil {
+		t.Fatal(err)
+	}
+	m, err := openHost(t).Open(pin)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer m.Close()
+	if err := m.InPlace(layout.Layout{}); !errors.Is(err, mapwatch.ErrUnsupported) || !strings.Contains(err.Error(), "exclusive to one program") {
+		t.Errorf("got %v", err)
 	}
 }
