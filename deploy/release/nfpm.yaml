@@ -16,6 +16,10 @@ scripts:
   postinstall: postinstall.sh
   preremove: preremove.sh
   postremove: postremove.sh
+# The unit and the scripts run these programs. Debian counts them as essential, and wants no dependency on them.
+overrides:
+  rpm:
+    depends: [/bin/sh, coreutils, grep, sed]
 rpm:
   buildhost: localhost # not the name of the machine: the same source gives the same package
 contents:
