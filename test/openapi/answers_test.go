@@ -85,6 +85,12 @@ func (c *checker) compare(r *http.Request, w *httptest.ResponseRecorder) error {
 	if response == nil {
 		return fmt.Errorf("the file has no such status")
 	}
+	for name := range w.Header() {
+		isForClients := name == "Retry-After" || strings.HasPrefix(name, "Mapgossip-")
+		if isForClients && response.Value.Headers[name] == nil {
+			return fmt.Errorf("the file has no header %s", name)
+		}
+	}
 	mediaType, _, _ := mime.ParseMediaType(w.Header().Get("Content-Type"))
 	described := response.Value.Content.Get(mediaType)
 	if described == nil {
@@ -139,6 +145,11 @@ func (agreeing) Handover(context.Context, string) (node.HandoverReport, error) {
 	return node.HandoverReport{}, nil
 }
 
+// unfilled is a Node whose maps are not filled.
+type unfilled struct{ fake.Node }
+
+func (unfilled) Unfilled(context.Context, string) (string, error) { return "no seed has answered", nil }
+
 func TestAnswers(t *testing.T) {
 	c := newChecker(t)
 	synctest.Test(t, func(t *testing.T) { checkMembers(t, c) })
@@ -153,6 +164,8 @@ func TestAnswers(t *testing.T) {
 		"POST /v1/roles/active?map=flows", "POST /v1/members/lb-5/remove", "POST /v1/members/lb-2/handover", "POST /v1/clusters/lb-9:7946/merge",
 		"GET /", "GET /page/app.js", "GET /index.txt", "GET /openapi.json",
 		"GET /debug/pprof/heap", "GET /debug/pprof/cmdline", "GET /debug/pprof/symbol", "GET /debug/pprof/profile?seconds=1", "GET /debug/pprof/trace?seconds=1")
+
+	c.check(ctx, t, handlerOf(unfilled{fake.Node{State: fake.Sick()}}), http.StatusOK, "GET /v1/maps/flows/entries?force=1", "GET /v1/maps/flows/watch")
 
 	for path, item := range c.doc.Paths.Map() {
 		for method, o := range item.Operations() {

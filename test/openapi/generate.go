@@ -16,6 +16,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/internal/access"
+	"github.com/mapgossip/mapgossip/internal/inspect"
 	"github.com/mapgossip/mapgossip/node/status"
 )
 
@@ -81,14 +82,24 @@ func (g *generator) operation(route access.Route, described operation) *openapi3
 		return openapi3.NewResponse().WithDescription(description).WithContent(g.content(c))
 	}
 	// Generated clients would apply a default response to a successful stream, too.
+	failure := response("The agent cannot answer, or with 504 cannot confirm a write that it has made.", object(api.Error{}))
+	failure.Headers = openapi3.Headers{"Retry-After": header(openapi3.NewIntegerSchema(), "With 503, if too many requests are in progress: the seconds to wait.")}
+	success := response("Success.", described.answer)
+	if described.warns {
+		success.Headers = openapi3.Headers{inspect.WarningHeader: header(openapi3.NewStringSchema(), "The map is not filled, so entries of the cluster may be missing.")}
+	}
 	o.Responses = openapi3.NewResponses(
 		openapi3.WithName("4XX", response("The request is refused.", object(api.Error{}))),
-		openapi3.WithName("5XX", response("The agent cannot answer, or with 504 cannot confirm a write that it has made.", object(api.Error{}))))
-	o.AddResponse(http.StatusOK, response("Success.", described.answer))
+		openapi3.WithName("5XX", failure))
+	o.AddResponse(http.StatusOK, success)
 	if described.probe {
 		o.AddResponse(http.StatusServiceUnavailable, response("The reasons for a no.", described.answer))
 	}
 	return o
+}
+
+func header(schema *openapi3.Schema, description string) *openapi3.HeaderRef {
+	return &openapi3.HeaderRef{Value: &openapi3.Header{Parameter: openapi3.Parameter{Description: description, Schema: schema.NewRef()}}}
 }
 
 func admitted(level access.Level) string {

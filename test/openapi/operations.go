@@ -41,6 +41,7 @@ type operation struct {
 	body        content
 	answer      content
 	probe       bool // probe means that the status 503 has the same answer as 200.
+	warns       bool // warns means that a success may have inspect.WarningHeader.
 }
 
 // content maps a media type to values of the Go types that a body, a line or an event can have.
@@ -139,17 +140,17 @@ func operations() map[string]operation {
 
 		"/v1/maps":        {id: "listMaps", summary: "The replicated maps.", answer: object(api.Maps{})},
 		"/v1/maps/{name}": {id: "getMap", summary: "One map, with the types of its keys and values.", answer: object(api.Map{})},
-		"/v1/maps/{name}/entries": {id: "listEntries", summary: "The entries of a map, in no order." + failsUnfilled,
+		"/v1/maps/{name}/entries": {id: "listEntries", warns: true, summary: "The entries of a map, in no order." + failsUnfilled,
 			query: []parameter{typed, times, array, keys, tombstones, force}, answer: content{jsonType: {[]node.Entry{}, []inspect.TypedEntry{}}, linesType: {node.Entry{}, inspect.TypedEntry{}, api.Error{}}}},
 		"/v1/maps/{name}/entries/{key}": {id: "getEntry", summary: "One entry. A deleted key answers 200 with deleted set, while its tombstone lasts.",
 			query: []parameter{typed, times}, answer: entry},
 		"/v1/maps/{name}/entries/{key}/{bits}":         {id: "getPrefixEntry", summary: "The entry of a prefix.", query: []parameter{typed, times}, answer: entry},
 		"/v1/maps/{name}/entries/{key}/members":        {id: "getCopies", summary: "What each member has of a key.", answer: object(api.Copies{})},
 		"/v1/maps/{name}/entries/{key}/{bits}/members": {id: "getPrefixCopies", summary: "What each member has of a prefix.", answer: object(api.Copies{})},
-		"/v1/maps/{name}/search": {id: "searchEntries", summary: "One page of the entries, sorted by key." + failsUnfilled, answer: object(status.Page{}, inspect.TypedPage{}),
+		"/v1/maps/{name}/search": {id: "searchEntries", warns: true, summary: "One page of the entries, sorted by key." + failsUnfilled, answer: object(status.Page{}, inspect.TypedPage{}),
 			query: []parameter{typed, times, {"q", text, "An address or field=value that the entries must have."}, {"writer", text, "Only entries that this member wrote."}, tombstones, force,
 				{"limit", number, "The size of the page: 1 to 1000, by default 50."}, {"after", text, "The member next of another page."}, {"before", text, "The member previous of another page."}}},
-		"/v1/maps/{name}/watch": {id: "watch", summary: "Server-sent events: change (Change, TypedChange), and end (Error). With present, also entry (Entry, TypedEntry), listed (Listed) and lost (Lost)." + warnsUnfilled,
+		"/v1/maps/{name}/watch": {id: "watch", warns: true, summary: "Server-sent events: change (Change, TypedChange), and end (Error). With present, also entry (Entry, TypedEntry), listed (Listed) and lost (Lost)." + warnsUnfilled,
 			query:  []parameter{typed, times, keys, {"present", boolean, "Begin with the present entries."}},
 			answer: content{eventsType: {node.Change{}, inspect.TypedChange{}, node.Entry{}, inspect.TypedEntry{}, inspect.Listed{}, inspect.Lost{}, api.Error{}}}},
 		"/v1/maps/{name}/diff": {id: "diff", summary: "The keys of which another member has something else.",
