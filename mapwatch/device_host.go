@@ -15,12 +15,18 @@ import (
 )
 
 // mapsOnDevice returns the IDs of the maps with that name which the programs on a network interface
-// use, sorted. It follows tail calls and replaced functions. A missing interface is ErrNotFound.
+// use, sorted. A missing interface is ErrNotFound.
 func mapsOnDevice(device, name string) ([]uint32, error) {
 	extensions, err := extensionsByProgram() // This call comes first, because its error names a missing capability.
 	if err != nil {
 		return nil, explainID(err)
 	}
+	return walkDevice(device, extensions, func(mapName string) bool { return mapName == name })
+}
+
+// walkDevice is mapsOnDevice for the names that pass a test. It follows tail calls, and the replaced
+// functions of extensionsByProgram.
+func walkDevice(device string, extensions map[uint32][]uint32, wanted func(name string) bool) ([]uint32, error) {
 	pending, err := attachedTo(device)
 	if err != nil {
 		return nil, err
@@ -50,7 +56,7 @@ func mapsOnDevice(device, name string) ([]uint32, error) {
 				return nil, err
 			}
 			pending = append(pending, callees...)
-			if mapName == name {
+			if wanted(mapName) {
 				found = append(found, uint32(id))
 			}
 		}
