@@ -135,3 +135,16 @@ func TestClosedPinKeepsTheRight(t *testing.T) {
 	p.Send(t, syscall.SIGTERM)
 	p.WantStopped(t)
 }
+
+// TestUnitLacksCapability: under the unit, a target without a pin gets the commands that mend the unit.
+func TestUnitLacksCapability(t *testing.T) {
+	t.Parallel()
+	need.Root(t)
+	for _, target := range []string{"name:rules", "id:1", "dev:absent0/rules"} {
+		p := unitSandbox(t).start(t, "a", "--map", target)
+		p.WantExit(t, exitKernel)
+		if log := p.Log.String(); !strings.Contains(log, `CapabilityBoundingSet=CAP_SYS_ADMIN') > /etc/systemd/system/mapgossip.service.d/`) {
+			t.Errorf("%s:\n%s", target, log)
+		}
+	}
+}

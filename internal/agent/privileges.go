@@ -38,6 +38,8 @@ type requirements struct {
 	noKernelReads  bool     // noKernelReads means that BPF programs cannot read the kernel's memory.
 	symbols        bool     // symbols means that the hooks need addresses from /proc/kallsyms.
 	byID           bool     // byID means that a map is opened by ID, as id:, name: and inner maps are.
+	netAdmin       bool     // netAdmin means that a dev: target needs CAP_NET_ADMIN on this kernel.
+	surelyByID     bool     // surelyByID is byID without the targets PATH/* whose PATH may be a directory.
 	missingOuter   string   // missingOuter is the PATH of a target PATH/* if PATH does not exist, and so may become a map of maps.
 	inaccessible   []string // inaccessible lists the files that this user cannot open without capabilities.
 	foreignKeyring string   // foreignKeyring is the keyring's path if rewriting the file needs chown(2).
@@ -74,9 +76,13 @@ func requirementsOf(o config.Options) (requirements, error) {
 		if err != nil {
 			return requirements{}, err
 		}
+		if target.Device != "" {
+			d.netAdmin = mapwatch.DeviceNeedsNetAdmin()
+		}
 		if outer, inner := target.Outer(); inner { // PATH/* needs map IDs if PATH is a map of maps, but not if PATH is a directory.
 			if stat, err := os.Stat(outer.Path); err != nil || !stat.IsDir() {
 				d.byID, target = true, outer
+				d.surelyByID = d.surelyByID || err == nil
 				if outer.Path != "" && errors.Is(err, fs.ErrNotExist) {
 					d.missingOuter = outer.Path
 				}
@@ -84,6 +90,7 @@ func requirementsOf(o config.Options) (requirements, error) {
 		}
 		if target.Path == "" {
 			d.byID = true
+			d.surelyByID = true
 		} else {
 			files = append(files, target.Path)
 		}
@@ -207,6 +214,7 @@ func (d requirements) kept(has func(cap.Value) bool) []cap.Value {
 	keep(true, cap.PERFMON)
 	keep(d.byID || typesNeedAdmin || !narrow, cap.SYS_ADMIN)
 	keep(d.kernel < memlockUntil, cap.SYS_RESOURCE)
+	keep(d.netAdmin, cap.NET_ADMIN)
 	keep(d.symbols, cap.SYSLOG)
 	keep(len(d.inaccessible) > 0, cap.DAC_OVERRIDE)
 	keep(len(d.inaccessible) > 0 && !has(cap.DAC_OVERRIDE), cap.DAC_READ_SEARCH)

@@ -55,7 +55,7 @@ func (r *reloader) reload(ctx context.Context) {
 	if err == nil {
 		ctx, cancel := context.WithTimeout(ctx, reloadTimeout)
 		defer cancel()
-		err = r.apply(ctx, next.Config)
+		err = withGrant(r.apply(ctx, next.Config), next)
 	}
 	if err != nil {
 		r.file.noteRefusal()
