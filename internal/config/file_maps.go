@@ -98,11 +98,18 @@ func (f *File) readMap(n *yaml.Node) {
 	if m.lines["name"] == 0 {
 		m.Name = syntax.DefaultName(m.Target)
 	}
+	if t, byID := mapOfID(m.Target); byID && m.lines["name"] == 0 {
+		var err error
+		if m.Name, err = nameOfID(t); err != nil {
+			f.fault(n.Line, "%w", err)
+			return
+		}
+	}
 	switch {
 	case m.lines["target"] == 0:
 		f.fault(n.Line, "this map has no target: add one, such as target: /sys/fs/bpf/flows")
 	case m.Target != "" && m.Name == "" && m.lines["name"] == 0:
-		f.fault(n.Line, "this map has no name: add one, such as name: flows; only a pin path and name:NAME have one in them")
+		f.fault(n.Line, "this map has no name: add one, such as name: flows, or take a target that 'mapgossip suggest' lists")
 	case m.Target != "" && m.Name != "":
 		f.Maps = append(f.Maps, m)
 	}

@@ -52,7 +52,7 @@ type Options struct {
 
 // Options converts and validates the agent's settings. Call it once, after ParseAgent. The error
 // lists all faults, in the order of their lines. Options reads the keyring file and the host name,
-// opens no map or socket, and creates no file.
+// and the kernel's name of a map that has only an ID. It opens no socket, and creates no file.
 func (c *Source) Options() (Options, error) {
 	o := Options{Config: node.DefaultConfig()}
 	if c.file != nil {
@@ -183,6 +183,11 @@ func (c *Source) maps(flag string) (maps []node.MapConfig) {
 	}
 	list := c.List(flag)
 	for _, text := range list {
+		text, err := withNameOfID(text)
+		if err != nil {
+			c.faults = append(c.faults, err)
+			continue
+		}
 		m, err := node.ParseMap(text)
 		if err != nil {
 			c.faults = append(c.faults, err)

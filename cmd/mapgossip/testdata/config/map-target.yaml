@@ -2,5 +2,5 @@ maps:
   - name: flows
   - name: nat
     target: nat
-  - target: id:7
+  - target: flows
   - target: /sys/fs/bpf/lb/
