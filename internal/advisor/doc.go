@@ -12,6 +12,8 @@
 // Steps 2 and 3 use no clock or file. Start reading at propose, which lists the passes. Package
 // sample infers what the bytes of a map mean; this package turns those conclusions into options.
 //
+// [Summarize] takes the same steps with one read of each map, for the list of a host's maps.
+//
 // An agent holds a map back while [Prove] finds bytes for which [Hold] finds no field (proof.go,
 // choice.go). A late pass of propose applies both to each proposal (declare.go).
 //
