@@ -75,7 +75,7 @@ environment sets is not taken from the file. (default: none)`,
 				}
 			},
 			help: `required, repeatable. NAME is the map's name in the cluster. TARGET is a pin path
-(/sys/fs/bpf/blocklist), id:42, or name:blocklist, which only one map may have as its name.
+(/sys/fs/bpf/blocklist), dev:eth0/blocklist, name:blocklist or id:42.
 NAME defaults to the last element of a pin path, or else to the name of the kernel map.
 'mapgossip help options' has the options of a map, and the targets for several maps.
 The agent waits for a map that does not exist yet. If a loader replaces a map, the agent
