@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -14,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/cilium/ebpf"
+	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"github.com/mapgossip/mapgossip/internal/privilege"
@@ -87,14 +87,19 @@ func mapsByInterface() (all []reachedMaps, err error) {
 	if err != nil {
 		return nil, err
 	}
-	interfaces, err := net.Interfaces()
+	interfaces, err := netlink.LinkList()
+	for try := 0; errors.Is(err, netlink.ErrDumpInterrupted) && try < busyTries; try++ {
+		pauseBusy(try)
+		interfaces, err = netlink.LinkList()
+	}
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("list the interfaces: %w", err)
 	}
 	for _, i := range interfaces {
+		name := i.Attrs().Name
 		// A dev: target would fail where the walk does, so such an interface offers none.
-		if maps, err := walkDevice(i.Name, extensions, func(string) bool { return true }); err == nil && len(maps) > 0 {
-			all = append(all, reachedMaps{i.Name, maps})
+		if maps, err := walkDevice(name, extensions, func(string) bool { return true }); err == nil && len(maps) > 0 {
+			all = append(all, reachedMaps{name, maps})
 		}
 	}
 	return all, nil
