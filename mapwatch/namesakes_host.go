@@ -82,7 +82,7 @@ func (t Target) openName() (int, error) {
 	case err != nil:
 		return -1, err
 	case len(ids) == 0:
-		return -1, fmt.Errorf("%w: the kernel has no map with this name (bpftool map list)", ErrNotFound)
+		return -1, fmt.Errorf("%w: the kernel has no map with this name ('mapgossip suggest' lists the maps)", ErrNotFound)
 	case len(ids) > 1:
 		return -1, Ambiguous(t.Name, ids)
 	}
@@ -95,7 +95,7 @@ func (t Target) openOnDevice() (int, error) {
 	case err != nil:
 		return -1, err
 	case len(ids) == 0:
-		return -1, fmt.Errorf("%w: no program on %s uses a map with this name (bpftool net)", ErrNotFound, t.Device)
+		return -1, fmt.Errorf("%w: no program on %s uses a map with this name ('mapgossip suggest' lists the maps)", ErrNotFound, t.Device)
 	case len(ids) > 1:
 		return -1, fmt.Errorf("%w: the programs on %s use %d maps with this name, IDs %s; detach the outdated program, or use a pin path",
 			ErrAmbiguous, t.Device, len(ids), joinIDs(ids))

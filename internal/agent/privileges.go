@@ -39,6 +39,7 @@ type requirements struct {
 	symbols        bool     // symbols means that the hooks need addresses from /proc/kallsyms.
 	byID           bool     // byID means that a map is opened by ID, as id:, name: and inner maps are.
 	netAdmin       bool     // netAdmin means that a dev: target needs CAP_NET_ADMIN on this kernel.
+	surelyByID     bool     // surelyByID is byID without the targets PATH/* whose PATH may be a directory.
 	missingOuter   string   // missingOuter is the PATH of a target PATH/* if PATH does not exist, and so may become a map of maps.
 	inaccessible   []string // inaccessible lists the files that this user cannot open without capabilities.
 	foreignKeyring string   // foreignKeyring is the keyring's path if rewriting the file needs chown(2).
@@ -81,6 +82,7 @@ func requirementsOf(o config.Options) (requirements, error) {
 		if outer, inner := target.Outer(); inner { // PATH/* needs map IDs if PATH is a map of maps, but not if PATH is a directory.
 			if stat, err := os.Stat(outer.Path); err != nil || !stat.IsDir() {
 				d.byID, target = true, outer
+				d.surelyByID = d.surelyByID || err == nil
 				if outer.Path != "" && errors.Is(err, fs.ErrNotExist) {
 					d.missingOuter = outer.Path
 				}
@@ -88,6 +90,7 @@ func requirementsOf(o config.Options) (requirements, error) {
 		}
 		if target.Path == "" {
 			d.byID = true
+			d.surelyByID = true
 		} else {
 			files = append(files, target.Path)
 		}

@@ -66,7 +66,7 @@ func (l *Lineage) choose(name string, all []mapwatch.Namesake, now int64) (uint3
 		return 0, fmt.Errorf("%w: map %d has this name, but may belong to another instance of the loader; use dev:INTERFACE/%s or a pin path, "+
 			"or stop all instances for %v and start the right one first", mapwatch.ErrAmbiguous, all[0].ID, name, longestUpgrade)
 	case len(successors) == 0:
-		return 0, fmt.Errorf("%w: the kernel has no map with this name (bpftool map list)", mapwatch.ErrNotFound)
+		return 0, fmt.Errorf("%w: the kernel has no map with this name ('mapgossip suggest' lists the maps)", mapwatch.ErrNotFound)
 	}
 	next := successors[0]
 	if next != heir {
