@@ -233,6 +233,9 @@ func (d Declaration) isHex(text string, shape *mapwatch.Shape) bool {
 	if _, err := strconv.ParseUint(strings.TrimSpace(text), 10, 64); err == nil && d.isPort() {
 		return false
 	}
+	if d.Kind == Text && !strings.HasPrefix(text, "0x") && !strings.HasPrefix(text, "hex ") { // A name may be a hash in hex.
+		return false
+	}
 	if digits, is := layout.Hex(text); is {
 		return len(digits) == shape.KeyBytes
 	}

@@ -28,7 +28,7 @@ func TestNames(t *testing.T) {
 			t.Errorf("%q is printed as %s, want %s", c.name, got, c.printed)
 		}
 	}
-	for _, text := range []string{"seventeen-letters", `"open`, ""} {
+	for _, text := range []string{"seventeen-letters", "00112233445566778899aabbccddeeff", `"open`, ""} {
 		if key, _, err := names.Append(nil, text, &nameShape, &layout.Layout{}); err == nil || !strings.Contains(err.Error(), "want a name") {
 			t.Errorf("%q is read as %q, %v", text, key, err)
 		}
