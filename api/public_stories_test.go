@@ -30,6 +30,7 @@ func publicStories() map[string]func(*stage) {
 		"small map":         markedSmallMap,
 		"small LRU map":     markedSmallLRU,
 		"undone deletes":    markedUndoneDeletes,
+		"fight":             markedFight,
 		"roles":             markedRoles,
 		"members":           markedMembers,
 		"last member":       markedLastMember,
@@ -96,6 +97,19 @@ func markedReleasedKeys(s *stage) {
 	b.Reconfigure(s.T, func(c *node.Config) { c.Maps = []node.MapConfig{{Name: "flows", Target: nodetest.Pin}} })
 	s.visitAfter(15 * time.Second)
 	s.wantLogged("code=keys-released")
+}
+
+func markedFight(s *stage) {
+	a, b := s.pair()
+	s.up(a, b)
+	for range 8 {
+		for i, h := range s.hosts {
+			s.must(h.Map.Write(wideMark(0), wideMark(1+i), 0))
+			nodetest.Pass(3 * time.Second)
+		}
+	}
+	s.visitAfter(0)
+	s.wantLogged("code=fight")
 }
 
 func markedCounters(s *stage) {

@@ -5,13 +5,14 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/internal/inspect"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // listWarnings is the feature that warns when a map such as a blocklist loses most of its entries,
-// or is going to. See reconcile.List.
+// or is going to, and when hosts fight over its keys. See reconcile.List and reconcile.Fights.
 type listWarnings struct {
 	board  *finding.Board
 	self   string
@@ -36,7 +37,16 @@ func (f *listWarnings) Subscribe(on *feature.Hooks) {
 func (f *listWarnings) maintain(_ context.Context, b *feature.Map, now int64) {
 	f.checkRenewals(b)
 	deleted := b.State.List.TakePurge(now)
-	if deleted > 0 {
+	fight, fighting := b.State.Fights.Current(now)
+	if fighting {
+		key := inspect.KeyText(b.Kernel, b.DeclaredKey(), fight.Example)
+		f.board.Track(finding.Fight(b.Name, f.self, fight.Members, fight.Deletes, fight.Values), "key", key)
+	} else {
+		f.board.Clear(status.CodeFight, b.Name)
+	}
+	if fight.Deletes { // Each round of the fight may look like a purge.
+		f.board.Clear(status.CodePurge, b.Name)
+	} else if deleted > 0 {
 		l := f.maps[b]
 		l.purged = deleted
 		f.maps[b] = l

@@ -1,6 +1,9 @@
 package node_test
 
 import (
+	"cmp"
+	"encoding/binary"
+	"encoding/hex"
 	"log/slog"
 	"strings"
 	"sync"
@@ -11,6 +14,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
+	"github.com/mapgossip/mapgossip/node/status"
 	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
@@ -213,5 +217,214 @@ func TestMissedRenewalsAreReported(t *testing.T) {
 				})
 			})
 		}
+	}
+}
+
+// contested is a key that listHosts does not write, and absent stands for no value.
+const contested, absent = 0x7a7b7c, -1
+
+// enforce is a controller that gives the keys from contested on a value, unless they have it.
+func (h *listHost) enforce(t *testing.T, keys, value int) {
+	t.Helper()
+	for key := contested; key < contested+keys; key++ {
+		switch {
+		case h.Member.At(key) == value:
+		case value == absent:
+			h.RemoveKeys(t, key, key+1)
+		default:
+			h.Member.Write(t, key, value)
+		}
+	}
+}
+
+func (h *listHost) findings(t *testing.T) status.Findings {
+	t.Helper()
+	s, err := h.Status(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s.Findings
+}
+
+// withCaptures runs a story in virtual time, with hooks and by scan.
+func withCaptures(t *testing.T, name string, story func(t *testing.T, mode mapwatch.Mode)) {
+	for _, mode := range []mapwatch.Mode{mapwatch.ModeFexit, mapwatch.ModeScan} {
+		t.Run(name+"/"+string(mode), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { story(t, mode) })
+		})
+	}
+}
+
+// TestFightIsReportedUntilItsRemedy lets the controllers of two hosts undo each other, and then
+// follows the advice of the finding while the controllers run on.
+func TestFightIsReportedUntilItsRemedy(t *testing.T) {
+	need.Long(t)
+	t.Parallel()
+	for _, test := range []struct {
+		name         string
+		keys, second int // The first host wants the value 1, and the second host wants this value.
+		advice       string
+		remedy       node.MapOptions
+		onBoth       bool
+	}{
+		{"one delete", 1, absent, "'deletes: newest'", node.MapOptions{Deletes: node.DeletesNewest}, true},
+		{"local deletes", 1, absent, "'events: update'", node.MapOptions{Events: node.EventsUpdate}, false},
+		{"purges", 60, absent, "'deletes: newest'", node.MapOptions{Deletes: node.DeletesNewest}, true},
+		{"one value", 1, 2, "'direction: receive'", node.MapOptions{Direction: node.DirectionReceive}, false},
+		{"local values", 1, 2, "'local'", node.MapOptions{Fields: "value[4:8]: local"}, true},
+	} {
+		withCaptures(t, test.name, func(t *testing.T, mode mapwatch.Mode) {
+			hosts := listHosts(t, 3, mapwatch.Shape{}, func(c *node.Config) { c.Capture = mode })
+			a, b, bystander := hosts[0], hosts[1], hosts[2]
+			control := func(rounds int) {
+				for range rounds {
+					a.enforce(t, test.keys, 1)
+					nodetest.Pass(2500 * time.Millisecond)
+					b.enforce(t, test.keys, test.second)
+					nodetest.Pass(2500 * time.Millisecond)
+				}
+			}
+			control(20)
+			for h, other := range map[*listHost]string{a: "n1", b: "n0"} {
+				all := h.findings(t)
+				fights := all.OfCode(status.CodeFight)
+				if len(fights) != 1 || fights[0].Member != other || len(all.OfCode(status.CodePurge)) > 0 {
+					t.Fatalf("want one fight with %s and no purge, got %q", other, all.Lines())
+				}
+				if text := fights[0].String(); !strings.Contains(text, test.advice) || strings.Contains(text, "7a7b") {
+					t.Errorf("want the advice %s and no key, got %q", test.advice, text)
+				}
+				h.wantWarning(t, "keep undoing each other", 1)
+				if h.logs("7a7b") != 1 {
+					t.Errorf("the log names a key %d times, want once", h.logs("7a7b"))
+				}
+			}
+			bystander.wantWarning(t, "keep undoing each other", 0)
+
+			for _, h := range hosts {
+				if test.onBoth || h == b {
+					h.Reconfigure(t, func(c *node.Config) { c.Maps[0].MapOptions = test.remedy })
+				}
+			}
+			control(10)
+			before := a.MapStatus(t).Counters.Remote
+			control(2)
+			if got := a.MapStatus(t).Counters.Remote - before; got != 0 || a.Member.At(contested) != 1 {
+				t.Errorf("after the remedy, the first host got %d changes, and has the value %d", got, a.Member.At(contested))
+			}
+			for _, h := range hosts {
+				if left := h.findings(t).OfCode(status.CodeFight); len(left) > 0 {
+					t.Errorf("after the remedy: %q", left.Lines())
+				}
+			}
+		})
+	}
+}
+
+// TestWhatCountsAsFight gives two hosts turns at one key, and checks the second host's findings.
+func TestWhatCountsAsFight(t *testing.T) {
+	need.Long(t)
+	t.Parallel()
+	type turn func(t *testing.T, h *listHost, round int)
+	set := func(value int) turn {
+		return func(t *testing.T, h *listHost, _ int) { h.enforce(t, 1, value) }
+	}
+	count := func(t *testing.T, h *listHost, _ int) { h.enforce(t, 1, h.Member.At(contested)+2) }
+	banAnew := func(t *testing.T, h *listHost, round int) { h.enforce(t, 1, 100+round) }
+	banFor := func(d time.Duration) turn {
+		return func(t *testing.T, h *listHost, _ int) {
+			facts, err := h.Config.Host(false)
+			if err != nil {
+				t.Fatal(err)
+			}
+			end := binary.NativeEndian.AppendUint64(nil, uint64(facts.Monotonic+d))
+			if err := h.Map.Write(nodetest.Number(contested), end, 0); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	both := func(first, second turn) turn {
+		return func(t *testing.T, h *listHost, round int) {
+			first(t, h, round)
+			nodetest.Pass(2 * time.Second)
+			second(t, h, round)
+		}
+	}
+	command := func(t *testing.T, h *listHost, _ int) {
+		if _, err := h.Delete(t.Context(), "flows", hex.EncodeToString(nodetest.Number(contested))); err != nil {
+			t.Fatal(err)
+		}
+	}
+	wait := func(*testing.T, *listHost, int) {}
+	timed := node.MapOptions{Fields: "value[0:8]: time"}
+	for _, test := range []struct {
+		name          string
+		options       node.MapOptions
+		first, second turn
+		rounds        int
+		pause         time.Duration
+		fights        int
+	}{
+		{name: "slow controllers", first: set(1), second: set(absent), rounds: 6, pause: time.Minute, fights: 1},
+		{name: "script", first: set(1), second: command, fights: 1},
+		{name: "flush and refill", first: set(1), second: both(set(absent), set(2)), fights: 1},
+		{name: "values with owners", options: node.MapOptions{Deletes: node.DeletesNewest}, first: set(1), second: set(2), fights: 1},
+		{name: "bans are pruned early", options: timed, first: banFor(time.Hour), second: set(absent), fights: 1},
+
+		{name: "operator", first: set(1), second: set(absent), rounds: 5},
+		{name: "flush and refill alike", first: set(1), second: both(set(absent), set(1))},
+		{name: "counter", first: count, second: count},
+		{name: "counter is reset", first: banAnew, second: set(0)},
+		{name: "counts are reset", options: node.MapOptions{Fields: "value[0:8]: count up"}, first: set(1), second: set(absent)},
+		{name: "bans end", first: banAnew, second: set(absent)},
+		{name: "timed bans end", options: timed, first: banFor(time.Second), second: set(absent)},
+		{name: "timed bans are renewed", options: timed, first: banFor(time.Hour), second: banFor(time.Hour)},
+		{name: "bans expire", options: node.MapOptions{Expire: 10 * time.Second}, first: wait, second: set(1), pause: 8 * time.Second},
+		{name: "both ban and unban", first: both(set(1), set(absent)), second: both(set(1), set(absent))},
+		{name: "connections", options: node.MapOptions{IdleTimeout: time.Hour}, first: set(1), second: set(2)},
+	} {
+		withCaptures(t, test.name, func(t *testing.T, mode mapwatch.Mode) {
+			hosts := listHosts(t, 2, mapwatch.Shape{}, func(c *node.Config) { c.Maps[0].MapOptions, c.Capture = test.options, mode })
+			pause := cmp.Or(test.pause, 3*time.Second)
+			for round := range cmp.Or(test.rounds, 12) {
+				test.first(t, hosts[0], round)
+				nodetest.Pass(pause)
+				test.second(t, hosts[1], round)
+				nodetest.Pass(pause)
+			}
+			hosts[1].wantWarning(t, "keep undoing each other", test.fights)
+			if test.fights == 0 {
+				hosts[0].wantWarning(t, "keep undoing each other", 0)
+			}
+		})
+	}
+}
+
+func TestSmallerMapIsReportedEverywhere(t *testing.T) {
+	t.Parallel()
+	for _, kind := range []string{"hash", "lru_hash", "array"} {
+		t.Run(kind, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := nodetest.New(t, 1, nodetest.LAN)
+				var members []*nodetest.Member
+				for i, size := range []int{10000, 1000, 10000} {
+					members = append(members, r.Start(r.Prepare(i, mapwatch.Shape{Type: kind, KeyBytes: 4, MaxEntries: size})))
+				}
+				wantOnAll := func(want int) {
+					t.Helper()
+					nodetest.Pass(20 * time.Second)
+					for _, m := range members {
+						s, err := m.Status(t.Context())
+						found := s.Findings.OfCode(status.CodeSizesDiffer)
+						if err != nil || len(found) != want || (want > 0 && found[0].Member != "n1") {
+							t.Errorf("%s: want %d findings about n1, got %q (%v)", s.Node, want, s.Findings.Lines(), err)
+						}
+					}
+				}
+				wantOnAll(1)
+				members[1].ReplaceMap(mapwatch.Shape{Type: kind, KeyBytes: 4, MaxEntries: 10000})
+				wantOnAll(0)
+			})
+		})
 	}
 }

@@ -120,6 +120,7 @@ func (s Set) Rules(p *Parsed, scanInterval time.Duration, hasTimer func(name str
 		PerCPU:       p.PerCPU != "",
 		AnyCPU:       p.PerCPU == PerCPUAny || p.PerCPU == PerCPUSum,
 		Beside:       s.HasBeside(p),
+		HasCounts:    slices.ContainsFunc(p.FieldList, func(f schema.Field) bool { return f.Kind == schema.Count }),
 		Connections:  p.Expire > 0 && s.ConnectionEvidence(p, hasTimer) != "",
 	}
 	o.Updates, o.Deletes = policies(p.MapOptions)

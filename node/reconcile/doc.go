@@ -65,6 +65,7 @@
 //	operator.go  Map.Edit: an operator writes or deletes a key
 //	private.go   elements that are replicated only while an entry refers to them
 //	list.go      List: warnings for blocklists
+//	fight.go     Fights: hosts that keep undoing each other
 //	lag.go       Lags: how long a remote write takes to reach this kernel map
 //
 // The plain path reaches connections only through the methods in conn.go, and LRU maps only

@@ -73,20 +73,14 @@ func (l *List) noteDelete(now int64) {
 	l.latest = now
 }
 
-// countsDelete reports whether the delete of a key can be part of a purge, a mass delete of other
+// countsDelete reports whether the delete of an entry can be part of a purge, a mass delete of other
 // members' entries. Deletes in maps of connections do not count, because after a failover a cleanup
 // rightly deletes all connections of the other host. Nor do deletes count with
 // Options.EvictDeletes, or if the entry's writer is absent, which suggests a failover.
-func (l *List) countsDelete(key []byte) bool {
+func (l *List) countsDelete(slot crdt.Slot) bool {
 	if o := l.options; o.OneHost || o.tracksUse() || o.EvictDeletes {
 		return false
 	}
-	slot, known := l.store.Find(key)
-	return known && l.countsDeleteAt(slot)
-}
-
-// countsDeleteAt is countsDelete for the entry in a slot, in a map whose deletes can count.
-func (l *List) countsDeleteAt(slot crdt.Slot) bool {
 	return l.isRemote(slot) && l.conns.isPresent(l.store.VersionAt(slot).Member)
 }
 

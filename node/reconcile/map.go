@@ -22,6 +22,7 @@ type Map struct {
 	LRU       LRU         // what an LRU map needs beyond a hash map
 	Numbers   Numbers     // handles fields that are valid on one host only, such as interface indexes
 	List      List        // detects mass deletes and other dangers to a blocklist
+	Fights    Fights      // detects hosts that keep undoing each other
 	FirstRead FirstRead   // what becomes of the elements that a loader has written
 	Loader    LoaderKeys  // which keys this host's loader has written
 	Standby   Standby
@@ -92,6 +93,7 @@ func New(shape mapwatch.Shape, options Options, member string, clock *crdt.Clock
 	m.Numbers, m.FirstRead = Numbers{m: m}, FirstRead{m: m}
 	m.Loader = LoaderKeys{m: m, starting: true}
 	m.List = List{options: &m.options, store: store, keys: &m.keys, values: &m.Values, capacity: &m.Capacity, conns: &m.Conns, member: member, fixed: m.array}
+	m.Fights = Fights{options: &m.options, store: store, values: &m.Values, member: member}
 	m.Standby = Standby{store: store, keys: &m.keys, member: member}
 	m.Backlog = Backlog{options: &m.options, store: store, keys: &m.keys, capacity: &m.Capacity, standby: &m.Standby, unsettled: &m.Unsettled, conns: &m.Conns, lru: &m.LRU, out: &m.out}
 	m.Unsettled.conns = &m.Conns
@@ -115,7 +117,11 @@ func (m *Map) mergeChange(e crdt.Entry, now int64) (slot crdt.Slot, won bool, er
 
 // mergeLocal is mergeChange for a change by a program of this host. Expiry and the edits of operators bypass it.
 func (m *Map) mergeLocal(e crdt.Entry, now int64) (slot crdt.Slot, won bool, err error) {
-	counts := e.Deleted && m.List.countsDelete(e.Key)
+	slot, known := m.Store.Find(e.Key)
+	if known {
+		m.Fights.note(slot, &e, now)
+	}
+	counts := known && e.Deleted && m.List.countsDelete(slot)
 	if slot, won, err = m.mergeChange(e, now); won && counts {
 		m.List.noteDelete(now)
 	}

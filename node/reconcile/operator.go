@@ -65,7 +65,11 @@ func (m *Map) EditAs(key []byte, c Content, version crdt.Version, now int64) (cr
 	was := Content{known && !cur.Deleted, cur.Value}
 	effect := m.effect(was, c)
 	prior := m.Values.fingerprint(was)
-	slot, _, err := m.mergeChange(crdt.Entry{Key: key, Value: c.Value, Deleted: !c.Present, Version: version}, now)
+	e := crdt.Entry{Key: key, Value: c.Value, Deleted: !c.Present, Version: version}
+	if slot, found := m.Store.Find(key); found { // A script can fight as a program does.
+		m.Fights.note(slot, &e, now)
+	}
+	slot, _, err := m.mergeChange(e, now)
 	if err != nil {
 		return 0, effect, err
 	}

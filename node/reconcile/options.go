@@ -37,6 +37,7 @@ type Options struct {
 	Deadlines   bool
 	Connections bool // options or types suggest that the elements are connections: see Activity
 	HasTimer    bool // the values have a bpf_timer
+	HasCounts   bool // the values have count fields
 	Static      bool // the values have no field that packets change, so Refresh cannot see a use
 }
 

@@ -81,10 +81,13 @@ func (m *Map) recordPlain(c *mapwatch.Change, at crdt.Spot, wall, now int64) boo
 	purges := false
 	if !got.Present {
 		m.Backlog.gainCapacity(1)
-		purges = at.Known && m.List.countsDeleteAt(at.Slot)
+		purges = at.Known && m.List.countsDelete(at.Slot)
 	}
 	entries, _ := m.Store.Len()
 	e := crdt.Entry{Key: c.Key, Value: c.Value, Deleted: !got.Present, Version: m.Stamps.version(wall, after)}
+	if at.Known {
+		m.Fights.note(at.Slot, &e, now)
+	}
 	slot, won, _ := m.Store.MergeAt(at, &e)
 	if !won { // The change is older than the tombstones that the members have collected, so the store has ignored it.
 		m.mergeRecord(c, e.Version, false, absence, nil, now)
