@@ -74,8 +74,14 @@ func Choose(addrs []HostAddr, witnesses []Witness, present Choice) Choice {
 		return !a.Addr().IsGlobalUnicast()
 	}))
 	held, stays := h.find(present.Addr)
+	// A route that has stopped leading to a seed yields to all evidence but the default route. Before
+	// a seed's tunnel is up, the route to the seed's own address is that of the public interface.
+	rank := present.Basis
+	if rank == ToSeed {
+		rank = ToMember
+	}
 	for basis := ToSeed; basis < Guess; basis++ {
-		if stays && present.Basis < basis {
+		if stays && rank < basis {
 			return present
 		}
 		if c, ok := h.elect(basis, witnesses, present.Addr); ok {
