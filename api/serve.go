@@ -56,10 +56,8 @@ func (c *Config) setNode(n node.Config) {
 	c.Node = n.Node
 	c.Cluster = n.Cluster
 	c.Zone = n.Zone
-	c.Bind = n.Bind.String()
-	if n.Advertise.IsValid() {
-		c.Advertise = n.Advertise.String()
-	}
+	c.Bind = n.BindText()
+	c.Advertise = n.AdvertiseText()
 	c.Join, c.Local = append([]string{}, n.Join...), append([]string{}, n.Local...)
 	c.Keyring.Keys = len(n.Keyring)
 	c.Insecure = n.Insecure

@@ -16,7 +16,7 @@ import (
 
 // Address is where other members dial this one.
 type Address struct {
-	Addr string // IP:port
+	Addr string // IP:port; the IP is 0.0.0.0 until a configured interface has had an address
 	From string // where it comes from, such as "source of the route to seed lb-1"
 }
 
@@ -26,6 +26,9 @@ func (c *Cluster) Address() Address {
 	c.address.findAddress()
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if isSpecific(c.cfg.Advertise) && c.address.choice.Basis != transport.Nowhere { // The choice may be that of BindInterface.
+		return Address{c.members.ownAddr(), "--advertise"}
+	}
 	return Address{c.members.ownAddr(), c.address.choice.Why}
 }
 
@@ -45,9 +48,10 @@ type surroundings interface {
 // configured returns the address of the configuration, if it has one.
 func (c Config) configured() (transport.Choice, bool) {
 	switch {
+	case c.interfaceName() != "":
 	case c.Advertise.IsValid():
 		return transport.Choice{Addr: c.Advertise.Addr().Unmap(), Why: "--advertise"}, true
-	case c.Bind.IsValid() && !c.Bind.Addr().IsUnspecified():
+	case isSpecific(c.Bind):
 		return transport.Choice{Addr: c.Bind.Addr().Unmap(), Why: "--bind"}, true
 	}
 	return transport.Choice{}, false
@@ -68,7 +72,7 @@ type addressWatcher struct {
 
 	// mu guards the rest.
 	choice    transport.Choice
-	lost      bool   // the host does not have that address at present, and no other one
+	outage    string // why this member has no usable address at present; empty if it has one
 	movedFrom string // the address before, until another member is reached from the present one
 }
 
@@ -81,6 +85,9 @@ func (aw *addressWatcher) chooseAddress(present transport.Choice) (transport.Cho
 	addrs, err := aw.host.HostAddrs()
 	if err != nil {
 		return present, fmt.Errorf("find the address at which others reach this host: %w", err)
+	}
+	if name := aw.cfg.interfaceName(); name != "" {
+		return transport.ChooseOn(name, addrs, aw.witnesses(), present), nil
 	}
 	return transport.Choose(addrs, aw.witnesses(), present), nil
 }
@@ -116,8 +123,12 @@ func (aw *addressWatcher) addressLoop() {
 			continue
 		}
 		// One from the configuration may be translated on the way, and never have been here.
-		if at.Basis == transport.Configured && had && !aw.has(at.Addr) {
-			at.Basis = transport.Nowhere
+		if at.Basis == transport.Configured {
+			has := aw.has(at.Addr)
+			if had && !has {
+				at.Basis = transport.Nowhere
+			}
+			had = had || has
 		}
 		if at.Addr == last.Addr && at.Basis == last.Basis {
 			aw.follow(at)
@@ -136,31 +147,73 @@ func (aw *addressWatcher) has(addr netip.Addr) bool {
 // because its own one may come back.
 func (aw *addressWatcher) follow(at transport.Choice) {
 	aw.mu.Lock()
-	lost, own := at.Basis == transport.Nowhere && aw.choice.Basis != transport.Nowhere, aw.members.ownAddr()
+	lost := at.Basis == transport.Nowhere && (aw.choice.Basis != transport.Nowhere || aw.cfg.interfaceName() != "")
 	moves := !lost && at.Addr != aw.choice.Addr
-	switch {
-	case moves:
-	case lost && !aw.lost:
-		aw.mu.logLater(aw.log.Warn, "no member can reach this one: its host has lost the address, or the link to the network", "addr", own)
-	case !lost:
+	if !lost && !moves {
 		aw.choice = at
-		if aw.lost {
-			aw.mu.logLater(aw.log.Info, "this host has its address again", "addr", own)
-			wake(aw.contacts.hurry)
-		}
 	}
-	aw.lost = lost
 	aw.mu.Unlock()
 	if moves {
 		aw.move(at)
 	}
+	err := aw.confine(lost)
+	aw.noteOutage(lost, err)
+}
+
+// confine keeps the port of a member with a configured interface open only while the interface has
+// this member's address. lost says that the interface has no address.
+func (aw *addressWatcher) confine(lost bool) error {
+	if aw.cfg.interfaceName() == "" || aw.net.transport == nil {
+		return nil
+	}
+	own := aw.present()
+	switch {
+	case lost || own.Basis == transport.Nowhere:
+		aw.net.transport.Suspend()
+		return nil
+	case aw.cfg.BindInterface != "":
+		return aw.net.transport.Listen(own.Addr, own.Addr)
+	}
+	return aw.net.transport.Listen(aw.cfg.Bind.Addr(), own.Addr)
+}
+
+// noteOutage records and logs whether this member has a usable address. listenErr is the result of confine.
+func (aw *addressWatcher) noteOutage(lost bool, listenErr error) {
+	aw.mu.Lock()
+	defer aw.mu.Unlock()
+	own, name := aw.members.ownAddr(), aw.cfg.interfaceName()
+	var outage string
+	switch {
+	case listenErr != nil:
+		outage = listenErr.Error()
+	case lost && name != "":
+		outage = fmt.Sprintf("waiting for interface %s, which is missing, is down or has no address: bring it up, or correct --bind and --advertise, which take no host names", name)
+	case lost:
+		outage = fmt.Sprintf("its host has lost the address %s, or the link to the network, and has no other one", own)
+	}
+	switch {
+	case outage == aw.outage || aw.life.closed:
+	case outage != "":
+		aw.mu.logLater(aw.log.Warn, "no member can reach this one: "+outage)
+	default:
+		aw.mu.logLater(aw.log.Info, "this host has its address again", "addr", own)
+		wake(aw.contacts.hurry)
+	}
+	aw.outage = outage
+}
+
+// suspended reports whether this member waits for its interface, and so can try no other member.
+func (aw *addressWatcher) suspended() bool {
+	aw.mu.Lock()
+	defer aw.mu.Unlock()
+	return aw.outage != "" && aw.cfg.interfaceName() != ""
 }
 
 // strayLocked returns why no member reaches this one at present; empty if nothing is known against it.
 func (aw *addressWatcher) strayLocked() string {
 	switch own := aw.members.ownAddr(); {
-	case aw.lost:
-		return fmt.Sprintf("no member can reach this one: its host has lost the address %s, or the link to the network, and has no other one", own)
+	case aw.outage != "":
+		return "no member can reach this one: " + aw.outage
 	case aw.movedFrom != "":
 		return fmt.Sprintf("the address of this host changed from %s to %s: no other member reached from there yet", aw.movedFrom, own)
 	}

@@ -224,3 +224,101 @@ func TestSeedIsThisHost(t *testing.T) {
 	all[1].start("10.0.0.1", "127.0.1.1")
 	met(t, "lb1 10.0.0.1, lb2 10.0.0.2", 0, all...)
 }
+
+// public gives host # a default route that leads nowhere. Its neighbour is static, so every packet
+// for the default route is counted on wan.
+const public = "ip link add wan type veth peer name nowhere; echo 1 >/proc/sys/net/ipv6/conf/wan/disable_ipv6; " +
+	"ip link set wan up; ip link set nowhere up; ip address add 198.51.100.#/24 dev wan; " +
+	"ip neighbour add 198.51.100.254 lladdr 02:00:00:00:00:01 dev wan; ip route add default via 198.51.100.254"
+
+// publicHosts returns two hosts with a default route. The second has 100.64.0.2 on eth0.
+func publicHosts(t *testing.T) (one, two *host) {
+	all := hosts(t, "lb1", "lb2")
+	for n, h := range all {
+		h.sh(strings.ReplaceAll(public, "#", fmt.Sprint(n+1)))
+	}
+	all[1].sh("ip address add 100.64.0.2/10 dev eth0")
+	return all[0], all[1]
+}
+
+// TestSeedGetsItsTunnelLate: the only seed takes the tunnel's address whenever the tunnel is up.
+func TestSeedGetsItsTunnelLate(t *testing.T) {
+	t.Parallel()
+	one, two := publicHosts(t)
+	one.start("100.64.0.1")
+	two.start("100.64.0.1")
+	for n := range 2 {
+		awaitHosts(t, "lb1 has only its public address", func() bool { return one.look().Address.Addr == "198.51.100.1:7946" }, one)
+		two.put(n)
+		one.sh("ip address add 100.64.0.1/10 dev eth0")
+		met(t, "lb1 100.64.0.1, lb2 100.64.0.2", n+1, one, two)
+		one.sh("ip address del 100.64.0.1/10 dev eth0")
+	}
+}
+
+// TestInterface: a member waits for its interface, follows it, and uses no other.
+func TestInterface(t *testing.T) {
+	t.Parallel()
+	cases := stories{t: t}
+	defer cases.Wait()
+	for name, start := range map[string]order{"bind": {BindInterface: "wg0"}, "advertise": {AdvertiseInterface: "wg0"}} {
+		cases.tell(name, func(t *testing.T) {
+			one, two := publicHosts(t)
+			create := func(prefix string) {
+				one.sh("ip link add wg0 link eth0 address 02:00:00:00:00:02 type macvlan; ip link set wg0 up; ip address add " + prefix + " dev wg0")
+			}
+			waits := func() {
+				t.Helper()
+				awaitHosts(t, "lb1 waits, and blames no member", func() bool {
+					r := one.look()
+					alone := !strings.Contains(r.Alive, "lb2") && !strings.Contains(two.look().Alive, "lb1")
+					return alone && !r.Ready && len(r.Ways) == 0 && strings.Contains(r.Why[0], "waiting for interface wg0")
+				}, one, two)
+				one.sh(`test -z "$(ss -Hltun)"`)
+			}
+			start.Seeds = []string{"100.64.0.2"}
+			one.startWith(start)
+			two.start("100.64.0.1")
+			one.put(0)
+			waits()
+
+			create("100.64.0.1/10")
+			met(t, "lb1 100.64.0.1, lb2 100.64.0.2", 1, one, two)
+			if start.BindInterface != "" {
+				one.sh(`test "$(ss -Hltun | wc -l)$(ss -Hltun src 100.64.0.1 | wc -l)" = 22`)
+			}
+
+			one.sh("ip link del wg0")
+			one.put(1)
+			waits()
+			create("100.64.0.1/10")
+			met(t, "lb1 100.64.0.1, lb2 100.64.0.2", 2, one, two)
+
+			one.sh("ip address del 100.64.0.1/10 dev wg0; ip address add 100.64.0.7/10 dev wg0")
+			two.put(2)
+			met(t, "lb1 100.64.0.7, lb2 100.64.0.2", 3, one, two)
+			one.sh(`awk '$1 == "wan:" { print; exit $11 != 0 }' /proc/net/dev`) // No packet has taken the default route.
+		})
+	}
+	cases.tell("IPv6 that is tentative at the start", func(t *testing.T) {
+		one, two := publicHosts(t)
+		two.sh("ip address add 2001:db8::2/64 dev eth0 nodad")
+		two.start("2001:db8::2")
+		one.sh("ip address add 100.64.0.1/10 dev eth0; ip address add 2001:db8::1/64 dev eth0")
+		one.startWith(order{BindInterface: "eth0", Seeds: []string{"2001:db8::2"}})
+		met(t, "lb1 2001:db8::1, lb2 2001:db8::2", 0, one, two)
+	})
+}
+
+// TestOwnDialIsNoStranger: a member that dials itself does not take that for a translated member.
+func TestOwnDialIsNoStranger(t *testing.T) {
+	if !isolated(t) {
+		return
+	}
+	a := real(t, "a", func(*Config) {})
+	network := pathNetwork{a.env, a.net}
+	network.CheckStream(a.addr)
+	if all, remote := network.Callers(); len(all) != 1 || len(remote) != 0 {
+		t.Errorf("callers %v, of which %v are remote; want one, and none", all, remote)
+	}
+}

@@ -75,6 +75,10 @@ type Config struct {
 	// of this host at which they reach it, also after it changed; see Cluster.Address. Port 0:
 	// the bound port.
 	Advertise netip.AddrPort
+	// BindInterface and AdvertiseInterface name a network interface, whose address takes the place
+	// of that of Bind or Advertise. The port stays theirs. The member follows the interface's
+	// address. While there is none, the member neither listens nor sends, and is not ready.
+	BindInterface, AdvertiseInterface string
 	// Seeds are HOST[:PORT] of some members. This member joins them, and retries for as
 	// long as it runs. Each time it resolves their names again.
 	Seeds []string
@@ -163,10 +167,7 @@ func (c Config) Validate() error {
 	if c.Transport == nil && !c.Bind.IsValid() {
 		fault("bind address: none given, want IP:PORT")
 	}
-	if c.Advertise.IsValid() && c.Advertise.Addr().IsUnspecified() {
-		fault("advertise address %s: other members cannot dial it; give an address of this host", c.Advertise)
-	}
-	faults = append(faults, CheckSeeds(c.Seeds))
+	faults = append(faults, c.CheckBind(), c.CheckAdvertise(), CheckSeeds(c.Seeds))
 	for _, k := range c.Known {
 		if _, err := netip.ParseAddrPort(k); err != nil {
 			fault("known member %q: want IP:PORT", k)

@@ -118,7 +118,9 @@ type order struct {
 	Seeds []string
 	Known []string
 
-	Advertise netip.AddrPort
+	Advertise                         netip.AddrPort
+	BindInterface, AdvertiseInterface string
+
 	Key, More int // put: this key, and so many after it
 }
 
@@ -164,7 +166,14 @@ func (h *host) sh(commands string) {
 // start runs a member as the README does: with seeds and nothing else.
 func (h *host) start(seeds ...string) {
 	h.t.Helper()
-	if r := h.ask(order{Do: "start", Seeds: seeds}); r.Error != "" {
+	h.startWith(order{Seeds: seeds})
+}
+
+// startWith runs a member with the settings of an order.
+func (h *host) startWith(o order) {
+	h.t.Helper()
+	o.Do = "start"
+	if r := h.ask(o); r.Error != "" {
 		h.t.Fatalf("%s: start: %s", h.name, r.Error)
 	}
 }
@@ -230,6 +239,7 @@ func TestHostProcess(t *testing.T) {
 			cfg := DefaultConfig()
 			cfg.Node, cfg.Version, cfg.Seeds, cfg.Known, cfg.Maps = name, "test", o.Seeds, o.Known, []Map{flows}
 			cfg.SyncInterval, cfg.rejoin, cfg.Advertise = 3*time.Second, 500*time.Millisecond, o.Advertise
+			cfg.BindInterface, cfg.AdvertiseInterface = o.BindInterface, o.AdvertiseInterface
 			cfg.Logger = slog.New(slog.NewTextHandler(logged, &slog.HandlerOptions{Level: slog.LevelDebug}))
 			m.replica = newReplica(name, cfg.Maps)
 			var err error

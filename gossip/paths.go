@@ -2,7 +2,6 @@ package gossip
 
 import (
 	"errors"
-	"maps"
 	"net/netip"
 	"slices"
 
@@ -57,7 +56,12 @@ func (c *Cluster) Ways() []Way {
 	if c.net.transport == nil {
 		return nil
 	}
-	return c.paths.Faults()
+	ways := c.paths.Faults()
+	c.mu.Lock()
+	stray := c.address.strayLocked() != ""
+	c.mu.Unlock()
+	// While this host's own address is in question, silence says nothing about the other member.
+	return slices.DeleteFunc(ways, func(w Way) bool { return stray && (w.Fault == NoReply || w.Fault == NoRoute) })
 }
 
 // pathNetwork is the reachability.Network of a member. With Config.Transport, paths cannot be checked.
@@ -78,11 +82,20 @@ func (n pathNetwork) CheckStream(addr string) { n.net.transport.Check(addr, wire
 
 func (n pathNetwork) Path(addr string) transport.Path { return n.net.transport.Path(addr) }
 
-func (n pathNetwork) Callers() []netip.Addr {
+func (n pathNetwork) Callers() (all, remote []netip.Addr) {
 	if n.net.transport == nil {
-		return nil
+		return nil, nil
 	}
-	return slices.Collect(maps.Keys(n.net.transport.ReachedAt()))
+	addrs, _ := n.net.transport.HostAddrs() // After an error, only the first test below applies.
+	for from, at := range n.net.transport.ReachedAt() {
+		all = append(all, from)
+		toItself := slices.Contains(at, from) // Such a connection can outlast its address.
+		isOwn := slices.ContainsFunc(addrs, func(a transport.HostAddr) bool { return a.Addr() == from })
+		if !toItself && !isOwn {
+			remote = append(remote, from)
+		}
+	}
+	return all, remote
 }
 
 func (n pathNetwork) Refusal(host netip.Addr) string {

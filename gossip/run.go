@@ -41,6 +41,21 @@ func (l *link) Shutdown() error {
 	return l.NodeAwareTransport.Shutdown()
 }
 
+// beginFirst begins the first run, at the best address that is known before any seed is resolved.
+func (c *Cluster) beginFirst() error {
+	at, err := c.address.chooseAddress(transport.Choice{})
+	if err != nil {
+		return err
+	}
+	c.address.choice = at
+	waits := at.Basis == transport.Nowhere && c.cfg.interfaceName() != ""
+	if err := c.address.confine(waits); err != nil {
+		return err
+	}
+	c.address.noteOutage(waits, nil)
+	return c.begin(at)
+}
+
 // begin begins a run.
 func (c *Cluster) begin(at transport.Choice) error {
 	r := &run{Meta: wire.Meta{Protocol: wire.Protocol, Node: c.cfg.Node, BootID: c.newBootID(),

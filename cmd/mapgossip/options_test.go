@@ -90,7 +90,7 @@ func TestSeveralSeeds(t *testing.T) {
 // TestBadUsage: each fault has its sentence and exit code 2, and prints nothing to
 // stdout.
 func TestBadUsage(t *testing.T) {
-	const address = "want IP or IP:PORT, such as 192.0.2.1, 192.0.2.1:7946 or [2001:db8::1]:7946"
+	const address = "want an IP address or an interface, with or without a port, such as 192.0.2.1, [2001:db8::1]:7946 or wg0:7946"
 	const duration = "want a duration above zero with its unit, such as 500ms, 10s or 2m"
 	ok := []string{"agent", "--node", "n", "--map", "a=id:1"}
 	with := func(more ...string) []string { return append(append([]string{}, ok...), more...) }
@@ -106,7 +106,7 @@ func TestBadUsage(t *testing.T) {
 		{args: with("--map", "b=id:2,expire=5"), stderr: []string{`map b: expire "5": want a duration above zero with its unit, such as 20s or 5m; leave it out to turn it off`}},
 		{args: with("--map", "a=id:2"), stderr: []string{"map a is configured twice: each map needs a NAME of its own"}},
 		{args: with("--map", "b=id:1"), stderr: []string{"maps a and b are one and the same target id:1: replicate it under one name"}},
-		{args: with("--bind", "lb-1:7946"), stderr: []string{`--bind "lb-1:7946": ` + address}},
+		{args: with("--bind", "lb-1.example:7946"), stderr: []string{`--bind "lb-1.example:7946": ` + address}},
 		{args: with("--bind", "10.0.0.1:70000"), stderr: []string{`--bind "10.0.0.1:70000": ` + address}},
 		{args: with("--advertise", "10.0.0"), stderr: []string{`--advertise "10.0.0": ` + address}},
 		{args: with("--advertise", "0.0.0.0"), stderr: []string{`--advertise "0.0.0.0": other members cannot dial it; give an address of this host`}},

@@ -13,10 +13,10 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/internal/swim"
 )
 
-// acceptLoop accepts connections until the transport is shut down.
-func (t *Transport) acceptLoop() {
+// acceptLoop accepts connections until the listener is closed.
+func (t *Transport) acceptLoop(listener *net.TCPListener) {
 	for {
-		conn, err := t.tcp.Accept()
+		conn, err := listener.Accept()
 		switch {
 		case err != nil:
 			if !t.outlasts("accept a connection", err) {
@@ -38,7 +38,7 @@ func (t *Transport) admit(conn net.Conn) bool {
 	ip := remoteIP(conn)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.closed {
+	if t.sockets.Load() == nil {
 		return false
 	}
 	if len(t.inward) >= maxSessionsIn || t.perIP[ip] >= maxSessionsOneIP {

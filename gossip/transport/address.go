@@ -19,6 +19,7 @@ type HostAddr struct {
 	Secondary    bool // another address of the same network was there first
 	Deprecated   bool // valid, but not for new connections
 	Temporary    bool // IPv6 privacy: it is replaced within a day
+	Tentative    bool // IPv6 duplicate address detection has not ended, so it cannot be bound yet
 	NoCarrier    bool // its interface is up, but the cable is out or the other end is dead
 }
 
@@ -42,7 +43,7 @@ const (
 	ToMember                // from this address the host reaches a member
 	WayOut                  // from this address the host reaches the rest of the world
 	Guess                   // no evidence at all
-	Nowhere                 // the host has only loopback addresses
+	Nowhere                 // the host, or the configured interface, has no usable address
 )
 
 // Witness is evidence that others reach this host at an address.
@@ -106,6 +107,24 @@ func Choose(addrs []HostAddr, witnesses []Witness, present Choice) Choice {
 		return Choice{best.Addr(), Guess, "the only address"}
 	}
 	return Choice{best.Addr(), Guess, "a guess: nothing shows yet where others reach this host"}
+}
+
+// ChooseOn is Choose among the addresses of one interface. If the interface has no usable address,
+// the result is 0.0.0.0 with the basis Nowhere.
+func ChooseOn(name string, addrs []HostAddr, witnesses []Witness, present Choice) Choice {
+	var usable []HostAddr
+	for _, a := range addrs {
+		if a.Interface == name && !a.Tentative {
+			a.Role = Outside // The user has said that this interface leads to the members.
+			usable = append(usable, a)
+		}
+	}
+	choice := Choose(usable, witnesses, present)
+	if choice.Basis == Nowhere {
+		return Choice{netip.IPv4Unspecified(), Nowhere, "waiting for interface " + name}
+	}
+	choice.Why = "interface " + name
+	return choice
 }
 
 // host is the addresses that come into question.

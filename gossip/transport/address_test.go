@@ -27,6 +27,8 @@ func hostOf(t *testing.T, text string) (addrs []HostAddr) {
 				a.Deprecated = true
 			case "no-carrier":
 				a.NoCarrier = true
+			case "tentative":
+				a.Tentative = true
 			case "temporary":
 				a.Temporary = true
 			default:
@@ -128,5 +130,21 @@ func TestChoose(t *testing.T) {
 				t.Error("it does not say why")
 			}
 		})
+	}
+}
+
+func TestChooseOn(t *testing.T) {
+	for _, c := range []struct{ name, on, host, seen, want string }{
+		{"evidence for another interface", "wg0", "eth0 11.0.0.1/24; wg0 10.0.0.1/24", "to-seed 11.0.0.1", "10.0.0.1"},
+		{"missing", "wg0", "eth0 11.0.0.1/24", "to-seed 11.0.0.1", "0.0.0.0"},
+		{"link-local and tentative", "wg0", "wg0 fe80::1/64; wg0 fd00::1/64 tentative", "", "0.0.0.0"},
+		{"both families", "wg0", "wg0 fd00::1/64; wg0 10.0.0.1/24", "", "10.0.0.1"},
+		{"the seeds have IPv6", "wg0", "wg0 10.0.0.1/24; wg0 fd00::1/64", "to-seed fd00::1", "fd00::1"},
+		{"a VIP", "eth0", "eth0 10.0.0.100/32; eth0 10.0.0.1/24", "", "10.0.0.1"},
+		{"a dummy interface", "dummy0", "eth0 11.0.0.1/24; dummy0 10.255.0.1/32", "", "10.255.0.1"},
+	} {
+		if got := ChooseOn(c.on, hostOf(t, c.host), seenBy(t, c.seen), Choice{}); got.Addr.String() != c.want {
+			t.Errorf("%s: chose %s, want %s", c.name, got.Addr, c.want)
+		}
 	}
 }

@@ -210,7 +210,7 @@ func openStream(ctx context.Context, session *yamux.Session) (net.Conn, error) {
 func (d *dialer) dial(t *Transport) (*yamux.Session, *calledConn, error) {
 	ctx, cancel := context.WithTimeout(t.ctx, connectTimeout)
 	defer cancel()
-	under, segment, err := connect(ctx, d.addr)
+	under, segment, err := t.connect(ctx, d.addr)
 	if err != nil {
 		d.path.Store(&Path{Streams: streamsOf(err)})
 		return nil, nil, err

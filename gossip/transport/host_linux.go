@@ -103,6 +103,7 @@ func usableAddrs(links []netlink.Link, all []netlink.Addr) (addrs []HostAddr) {
 		bits, _ := cmp.Or(found.Peer, found.IPNet).Mask.Size() // on a point-to-point link, the peer has the prefix length
 		a.Prefix = netip.PrefixFrom(addr, bits)
 		a.Deprecated = found.Flags&unix.IFA_F_DEPRECATED != 0
+		a.Tentative = found.Flags&unix.IFA_F_TENTATIVE != 0
 		if addr.Is4() {
 			a.Secondary = found.Flags&unix.IFA_F_SECONDARY != 0
 		} else {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 	"syscall"
 	"time"
 
@@ -28,6 +29,86 @@ const (
 	// dropped. The kernel may grant less.
 	packetQueueBytes = 2 << 20
 )
+
+// sockets are the TCP and the UDP socket of one call of Listen.
+type sockets struct {
+	tcp            *net.TCPListener
+	udp            *net.UDPConn
+	bind, required netip.Addr
+}
+
+// source returns the address from which connections are dialed, or zero if routes decide.
+func (s *sockets) source() netip.Addr {
+	if s.bind == s.required {
+		return s.bind
+	}
+	return netip.Addr{}
+}
+
+// Listen moves the port to the address bind, and ends all connections. It does nothing if the
+// arguments are those of the present sockets. After an error the transport is suspended.
+//
+// If required is valid, the transport sends only while this host has that address. Otherwise
+// traffic for a tunnel that is gone would leave by the default route.
+func (t *Transport) Listen(bind, required netip.Addr) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.closed {
+		return net.ErrClosed
+	}
+	bind = bind.Unmap()
+	if s := t.sockets.Load(); s != nil && s.bind == bind && s.required == required {
+		return nil
+	}
+	_ = t.suspendLocked() // The old sockets are of no further use.
+	at := netip.AddrPortFrom(bind, uint16(t.Port()))
+	tcp, udp, err := listen(at)
+	if err != nil {
+		return fmt.Errorf("listen on %s (TCP and UDP): %w", at, listenError(err))
+	}
+	t.port.Store(uint32(tcp.Addr().(*net.TCPAddr).Port))
+	t.sockets.Store(&sockets{tcp: tcp, udp: udp, bind: bind, required: required})
+	t.wg.Go(func() { t.acceptLoop(tcp) })
+	select {
+	case t.listening <- struct{}{}:
+	default:
+	}
+	return nil
+}
+
+// Suspend closes the port and all connections. Nothing is sent or received until Listen.
+func (t *Transport) Suspend() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	_ = t.suspendLocked() // The sockets are of no further use.
+}
+
+func (t *Transport) suspendLocked() error {
+	s := t.sockets.Swap(nil)
+	t.redialLocked()
+	for conn := range t.inward {
+		_ = conn.Close()
+	}
+	if s == nil {
+		return nil
+	}
+	return errors.Join(s.tcp.Close(), s.udp.Close())
+}
+
+// sender returns the sockets if the transport may send now, and otherwise nil.
+func (t *Transport) sender() *sockets {
+	s := t.sockets.Load()
+	if s == nil || (s.required.IsValid() && !t.has(s.required)) {
+		return nil
+	}
+	return s
+}
+
+// has reports whether an interface that is up has an address. It is true if the kernel does not say.
+func (t *Transport) has(addr netip.Addr) bool {
+	addrs, err := t.host.read()
+	return err != nil || slices.ContainsFunc(addrs, func(a HostAddr) bool { return a.Addr() == addr })
+}
 
 // listen binds TCP and UDP to the same port number. Port 0 selects a free port.
 func listen(bind netip.AddrPort) (*net.TCPListener, *net.UDPConn, error) {
@@ -63,7 +144,7 @@ func listenError(err error) error {
 }
 
 // Port returns the bound port.
-func (t *Transport) Port() int { return t.tcp.Addr().(*net.TCPAddr).Port }
+func (t *Transport) Port() int { return int(t.port.Load()) }
 
 // WriteTo sends a packet to addr (IP:port), and returns the time of sending. On Linux it does not
 // block, but fails if the socket's buffer is full.
@@ -72,7 +153,11 @@ func (t *Transport) WriteTo(b []byte, addr string) (time.Time, error) {
 	if err != nil {
 		return time.Time{}, err
 	}
-	err = writePacket(t.udp, b, to)
+	s := t.sender()
+	if s == nil { // memberlist suspects a member only after an error of this form.
+		return time.Now(), &net.OpError{Op: "write", Net: "udp", Err: syscall.ENETUNREACH}
+	}
+	err = writePacket(s.udp, b, to)
 	return time.Now(), err
 }
 
@@ -87,9 +172,18 @@ func (t *Transport) PacketCh() <-chan *memberlist.Packet { return nil }
 // goroutine at a time may call it.
 func (t *Transport) Receive() (memberlist.Packet, bool) {
 	for {
-		n, from, err := readPacket(t.udp, t.packet)
-		if err != nil && !t.outlasts("read a packet", err) {
-			return memberlist.Packet{}, false
+		s := t.sockets.Load()
+		if s == nil {
+			select {
+			case <-t.listening:
+				continue
+			case <-t.ctx.Done():
+				return memberlist.Packet{}, false
+			}
+		}
+		n, from, err := readPacket(s.udp, t.packet)
+		if err != nil {
+			t.outlasts("read a packet", err) // Closed sockets may have successors.
 		}
 		if n <= 0 {
 			continue

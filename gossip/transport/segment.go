@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"net"
+	"syscall"
 	"time"
 )
 
@@ -43,9 +44,17 @@ func smaller(segment int) int {
 
 // connect dials addr and sends the preamble. It returns to what it had to reduce segments; 0: all
 // sizes pass.
-func connect(ctx context.Context, addr string) (conn net.Conn, segment int, err error) {
+func (t *Transport) connect(ctx context.Context, addr string) (conn net.Conn, segment int, err error) {
+	s := t.sender()
+	if s == nil {
+		return nil, 0, &net.OpError{Op: "dial", Net: "tcp", Err: syscall.ENETUNREACH}
+	}
+	var dialer net.Dialer
+	if source := s.source(); source.IsValid() {
+		dialer.LocalAddr = &net.TCPAddr{IP: source.AsSlice()}
+	}
 	for {
-		conn, err := dialSegment(ctx, addr, segment)
+		conn, err := dialSegment(ctx, dialer, addr, segment)
 		if err != nil {
 			return nil, 0, err
 		}

@@ -28,8 +28,7 @@ func flowOf(conn net.Conn) (f flow) {
 
 // dialSegment dials with segments of at most that size in both directions. 0 leaves it to the
 // kernel.
-func dialSegment(ctx context.Context, addr string, segment int) (net.Conn, error) {
-	var d net.Dialer
+func dialSegment(ctx context.Context, d net.Dialer, addr string, segment int) (net.Conn, error) {
 	if segment != 0 {
 		d.Control = func(_, _ string, c syscall.RawConn) (err error) {
 			if failed := c.Control(func(fd uintptr) {

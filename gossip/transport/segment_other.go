@@ -9,6 +9,6 @@ import (
 
 func flowOf(net.Conn) (f flow) { return f }
 
-func dialSegment(ctx context.Context, addr string, _ int) (net.Conn, error) {
-	return new(net.Dialer).DialContext(ctx, "tcp", addr)
+func dialSegment(ctx context.Context, d net.Dialer, addr string, _ int) (net.Conn, error) {
+	return d.DialContext(ctx, "tcp", addr)
 }

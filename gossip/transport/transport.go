@@ -6,11 +6,9 @@ import (
 	"fmt"
 	"log"
 	"log/slog"
-	"maps"
 	"math/rand/v2"
 	"net"
 	"net/netip"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -49,10 +47,7 @@ const (
 // Transport is a memberlist.Transport on one TCP and one UDP port, but its packets come from Receive.
 // It is safe for concurrent use.
 type Transport struct {
-	tcp     *net.TCPListener
-	udp     *net.UDPConn
 	opened  time.Time
-	bind    netip.Addr
 	log     *slog.Logger
 	random  *rand.Rand
 	streams chan net.Conn
@@ -72,6 +67,11 @@ type Transport struct {
 
 	host neighbourhood
 
+	// These change only under mu.
+	sockets   atomic.Pointer[sockets] // nil while the transport is suspended, and after Shutdown
+	port      atomic.Uint32
+	listening chan struct{} // a token: Receive has new sockets
+
 	mu     sync.Mutex
 	closed bool
 	dialed map[string]*dialer      // by address
@@ -82,7 +82,8 @@ type Transport struct {
 
 var _ memberlist.NodeAwareTransport = (*Transport)(nil)
 
-// Open binds the TCP and the UDP port. Port 0 takes a free one. encrypted says that members
+// Open binds the TCP and the UDP port. Port 0 takes a free one. If bind has a port but no address,
+// the transport is suspended until Listen. encrypted says that members
 // encrypt: then packets in memberlist's old encryption are refused. logger is for
 // yamux. random spreads redials, and must be safe for concurrent use. Errors: ErrAddressInUse.
 func Open(bind netip.AddrPort, encrypted bool, logger *log.Logger, l *slog.Logger, random *rand.Rand) (*Transport, error) {
@@ -90,7 +91,7 @@ func Open(bind netip.AddrPort, encrypted bool, logger *log.Logger, l *slog.Logge
 		opened:    time.Now(),
 		log:       l,
 		random:    random,
-		bind:      bind.Addr(),
+		listening: make(chan struct{}, 1),
 		encrypted: encrypted,
 		streams:   make(chan net.Conn),
 		packet:    make([]byte, MaxPacketBytes),
@@ -107,12 +108,14 @@ func Open(bind netip.AddrPort, encrypted bool, logger *log.Logger, l *slog.Logge
 	t.mux.StreamOpenTimeout = 2 * connectTimeout
 	t.mux.StreamCloseTimeout = 30 * time.Second // of the sessions that this side dialed: see serveConn
 	t.mux.LogOutput, t.mux.Logger = nil, logger
-	var err error
-	if t.tcp, t.udp, err = listen(netip.AddrPortFrom(bind.Addr().Unmap(), bind.Port())); err != nil {
-		return nil, fmt.Errorf("listen on %s (TCP and UDP): %w", bind, listenError(err))
-	}
 	t.ctx, t.cancel = context.WithCancel(context.Background())
-	t.wg.Go(t.acceptLoop)
+	t.port.Store(uint32(bind.Port()))
+	if bind.Addr().IsValid() {
+		if err := t.Listen(bind.Addr(), netip.Addr{}); err != nil {
+			t.cancel()
+			return nil, err
+		}
+	}
 	t.wg.Go(t.tidyLoop)
 	return t, nil
 }
@@ -201,20 +204,13 @@ func (t *Transport) CloseIdle(idle time.Duration, keep map[string]bool) {
 func (t *Transport) Shutdown() error {
 	t.mu.Lock()
 	already := t.closed
+	err := t.suspendLocked()
 	t.closed = true
-	dialed, inward := slices.Collect(maps.Values(t.dialed)), slices.Collect(maps.Keys(t.inward))
 	t.mu.Unlock()
 	if already {
 		return nil
 	}
-	err := errors.Join(t.tcp.Close(), t.udp.Close())
 	t.cancel()
-	for _, conn := range inward {
-		_ = conn.Close()
-	}
-	for _, d := range dialed {
-		d.close()
-	}
 	t.wg.Wait()
 	t.host.close()
 	return err
@@ -277,11 +273,12 @@ func (t *Transport) ReachedAt() map[netip.Addr][]netip.Addr {
 
 // Owns reports whether this host reaches its own port at an address.
 func (t *Transport) Owns(addr netip.AddrPort) bool {
-	if int(addr.Port()) != t.Port() {
+	s := t.sockets.Load()
+	if s == nil || int(addr.Port()) != t.Port() {
 		return false
 	}
-	if !t.bind.IsUnspecified() {
-		return addr.Addr() == t.bind.Unmap()
+	if !s.bind.IsUnspecified() {
+		return addr.Addr() == s.bind
 	}
 	_, own, err := way(addr.Addr())
 	return err == nil && own
@@ -302,9 +299,10 @@ func (t *Transport) HangUp(addr string) {
 func (t *Transport) Redial() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.closed {
-		return
-	}
+	t.redialLocked()
+}
+
+func (t *Transport) redialLocked() {
 	for addr, d := range t.dialed {
 		delete(t.dialed, addr)
 		t.wg.Go(d.close) // it may be dialing

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"net"
 	"net/netip"
+	"strconv"
 	"strings"
 
 	"github.com/mapgossip/mapgossip/api"
@@ -28,12 +29,15 @@ func (c *Source) separateEndpoint(flag string, http api.Endpoint) api.Endpoint {
 	return e
 }
 
-// bind parses a flag as the address to listen on for members. It returns byDefault if the flag is
-// empty or invalid. In :PORT, only the address is the default.
-func (c *Source) bind(flag string, byDefault netip.AddrPort) netip.AddrPort {
+// bind parses a flag as the address or interface to listen on for members. It returns byDefault if
+// the flag is empty or invalid. In :PORT, only the address is the default.
+func (c *Source) bind(flag string, byDefault netip.AddrPort) (at netip.AddrPort, iface string) {
 	text := c.Text(flag)
 	if text == "" {
-		return byDefault
+		return byDefault, ""
+	}
+	if name, port, ok := parseInterface(text, byDefault.Port()); ok {
+		return netip.AddrPortFrom(byDefault.Addr(), port), name
 	}
 	full := text
 	if host, port, err := net.SplitHostPort(text); err == nil && host == "" {
@@ -42,17 +46,20 @@ func (c *Source) bind(flag string, byDefault netip.AddrPort) netip.AddrPort {
 	bind, err := parseAddress(full, byDefault.Port())
 	if err != nil {
 		c.Fault(flag, text, "%w", err)
-		return byDefault
+		return byDefault, ""
 	}
-	return bind
+	return bind, ""
 }
 
-// advertise parses a flag as the address that other members dial. It returns the zero address if
-// the flag is empty or invalid.
-func (c *Source) advertise(flag string, port uint16) (at netip.AddrPort) {
+// advertise parses a flag as the address or interface that other members dial. It returns zero values
+// if the flag is empty or invalid.
+func (c *Source) advertise(flag string, port uint16) (at netip.AddrPort, iface string) {
 	text := c.Text(flag)
 	if text == "" {
-		return at
+		return at, ""
+	}
+	if name, port, ok := parseInterface(text, port); ok {
+		return netip.AddrPortFrom(netip.IPv4Unspecified(), port), name
 	}
 	at, err := parseAddress(text, port)
 	switch {
@@ -61,9 +68,9 @@ func (c *Source) advertise(flag string, port uint16) (at netip.AddrPort) {
 	case at.Addr().IsUnspecified():
 		c.Fault(flag, text, "other members cannot dial it; give an address of this host")
 	default:
-		return at
+		return at, ""
 	}
-	return netip.AddrPort{}
+	return netip.AddrPort{}, ""
 }
 
 // seeds returns the valid seeds of a repeatable flag, and records a fault for each invalid seed.
@@ -89,6 +96,16 @@ func splitSeeds(text string) []string {
 	return seeds
 }
 
+// parseInterface parses INTERFACE or INTERFACE:PORT. The port is byDefault if the text has none.
+func parseInterface(text string, byDefault uint16) (name string, port uint16, ok bool) {
+	name, digits, hasPort := strings.Cut(text, ":")
+	if !hasPort {
+		return name, byDefault, gossip.IsInterfaceName(name)
+	}
+	number, err := strconv.ParseUint(digits, 10, 16)
+	return name, uint16(number), err == nil && gossip.IsInterfaceName(name)
+}
+
 // parseAddress parses IP, IP:PORT, [IP] or [IP]:PORT. The argument port applies if the text has no
 // port.
 func parseAddress(text string, port uint16) (netip.AddrPort, error) {
@@ -105,5 +122,5 @@ func parseAddress(text string, port uint16) (netip.AddrPort, error) {
 	if both, err := netip.ParseAddrPort(text); err == nil {
 		return both, nil
 	}
-	return netip.AddrPort{}, errors.New("want IP or IP:PORT, such as 192.0.2.1, 192.0.2.1:7946 or [2001:db8::1]:7946")
+	return netip.AddrPort{}, errors.New("want an IP address or an interface, with or without a port, such as 192.0.2.1, [2001:db8::1]:7946 or wg0:7946")
 }

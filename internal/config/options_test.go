@@ -50,6 +50,21 @@ func TestBindPort(t *testing.T) {
 	}
 }
 
+// TestInterfaces: --bind and --advertise take an interface, with or without a port.
+func TestInterfaces(t *testing.T) {
+	for _, c := range []struct{ bind, advertise, wantBind, wantAdvertise string }{
+		{"wg0", "", "wg0:7946", ""},
+		{":8000", "eth0.100", "0.0.0.0:8000", "eth0.100:8000"},
+		{"wg0:8000", "wg0:9000", "wg0:8000", "wg0:9000"},
+		{"eth0:8000", "192.0.2.1", "eth0:8000", "192.0.2.1:8000"},
+	} {
+		got := parsed(t, nil, "--map", "a=id:1", "--bind", c.bind, "--advertise", c.advertise).Config
+		if got.BindText() != c.wantBind || got.AdvertiseText() != c.wantAdvertise {
+			t.Errorf("%+v: bind %s, advertise %s", c, got.BindText(), got.AdvertiseText())
+		}
+	}
+}
+
 // TestFlagEqualsFile: a map is the same whether --map or the configuration file describes it.
 func TestFlagEqualsFile(t *testing.T) {
 	file := writeFile(t, "maps: [{target: 'name:clients', types: /lib/quota.o, fields: {value.packets: count up, 'value[8:16]': local}}]", 0o600)

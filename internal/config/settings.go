@@ -155,25 +155,26 @@ agent then uses only a keyring that --keyring names, even if every user can read
 #insecure: false`,
 		},
 		{
-			section: "Where to listen", name: "bind", value: "[IP][:PORT]", byDefault: node.DefaultConfig().Bind.String(),
-			read: func(c *Source, s setting) { config.Bind = c.bind(s.name, config.Bind) },
-			show: func(c *api.Config) { c.Bind = config.Bind.String() },
-			help: `TCP and UDP, for members (default {default}: all addresses, also those of IPv6)`,
-			example: `# Where to listen. Default: all addresses.
+			section: "Where to listen", name: "bind", value: "[IP|INTERFACE][:PORT]", byDefault: node.DefaultConfig().Bind.String(),
+			read: func(c *Source, s setting) { config.Bind, config.BindInterface = c.bind(s.name, config.Bind) },
+			show: func(c *api.Config) { c.Bind = config.BindText() },
+			help: `TCP and UDP, for members (default {default}: all addresses, also those of IPv6). With an
+interface such as wg0, the agent waits until it has an address, and uses only that address`,
+			example: `# Where to listen: an address, or an interface such as wg0. Default: all addresses.
 #bind: 192.0.2.1:7946`,
 		},
 		{
-			name: "advertise", value: "IP[:PORT]",
-			read: func(c *Source, s setting) { config.Advertise = c.advertise(s.name, config.Bind.Port()) },
-			show: func(c *api.Config) {
-				if config.Advertise.IsValid() {
-					c.Advertise = config.Advertise.String()
-				}
+			name: "advertise", value: "IP|INTERFACE[:PORT]",
+			read: func(c *Source, s setting) {
+				config.Advertise, config.AdvertiseInterface = c.advertise(s.name, config.Bind.Port())
 			},
+			show: func(c *api.Config) { c.Advertise = config.AdvertiseText() },
 			help: `what other members dial, by default with the port of --bind (default: --bind, or if that is
 0.0.0.0 or ::, the address from which this host reaches the seeds. The agent follows if it
-changes; --check and 'mapgossip status' show it)`,
-			example: `# The address that other members dial. Default: the one from which this host reaches the seeds.
+changes; --check and 'mapgossip status' show it). With an interface such as wg0, the agent
+waits until it has an address, and advertises no other`,
+			example: `# The address that other members dial, or an interface such as wg0, for which the agent then waits.
+# Default: the address from which this host reaches the seeds.
 #advertise: 192.0.2.1:7946`,
 		},
 		{

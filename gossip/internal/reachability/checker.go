@@ -34,8 +34,9 @@ type Network interface {
 	// CheckStream tests TCP to an address, and may block for seconds. Path returns the result.
 	CheckStream(addr string)
 	Path(addr string) transport.Path
-	// Callers returns the source addresses of inbound connections.
-	Callers() []netip.Addr
+	// Callers returns the source addresses of inbound connections. remote omits this host's own
+	// addresses, from which this member dials itself.
+	Callers() (all, remote []netip.Addr)
 	// Refusal returns why traffic from a host was rejected recently, or "".
 	Refusal(host netip.Addr) string
 }

@@ -57,9 +57,9 @@ func (n *cutNetwork) Path(addr string) transport.Path {
 	return transport.Path{Streams: transport.Pass}
 }
 
-func (*cutNetwork) CheckStream(string)        {}
-func (*cutNetwork) Callers() []netip.Addr     { return nil }
-func (*cutNetwork) Refusal(netip.Addr) string { return "" }
+func (*cutNetwork) CheckStream(string)                  {}
+func (*cutNetwork) Callers() (all, remote []netip.Addr) { return nil, nil }
+func (*cutNetwork) Refusal(netip.Addr) string           { return "" }
 
 func TestOutageAndRecovery(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -68,11 +68,11 @@ func (c *Checker) reportLifetime(members int) time.Duration {
 // checked yet.
 func (c *Checker) Faults() (faults []Diagnosis) {
 	members := c.cfg.Members()
-	callers := c.cfg.Network.Callers()
+	callers, remote := c.cfg.Network.Callers()
 	now := time.Now()
 	all := slices.Clone(members) // The next line filters in place.
 	members = expected(members)
-	stranger := unknownCaller(callers, members)
+	stranger := unknownCaller(remote, members)
 
 	c.mu.Lock()
 	defer c.mu.Unlock()

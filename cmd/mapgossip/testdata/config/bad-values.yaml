@@ -2,7 +2,7 @@ capture: kprobe
 scan-interval: 5
 sync-interval: soon
 log-level: verbose
-bind: lb-1:7946
+bind: lb-1.example:7946
 advertise: 0.0.0.0
 join:
   - lb-1.example
