@@ -69,10 +69,11 @@ keyring: /etc/mapgossip/keyring
 # Permits a start without a key. Anyone who reaches the port can then read and write all maps.
 #insecure: false
 
-# Where to listen. Default: all addresses.
+# Where to listen: an address, or an interface such as wg0. Default: all addresses.
 #bind: 192.0.2.1:7946
 
-# The address that other members dial. Default: the one from which this host reaches the seeds.
+# The address that other members dial, or an interface such as wg0, for which the agent then waits.
+# Default: the address from which this host reaches the seeds.
 #advertise: 192.0.2.1:7946
 
 # Commands and the page. Whoever may open the socket is an operator: here, only root.

@@ -32,6 +32,14 @@ func (c *Cluster) Address() Address {
 	return Address{c.members.ownAddr(), c.address.choice.Why}
 }
 
+// Stray reports whether this member has no address, or has reached no other member from a new one.
+// Then the silence of another member says nothing about that member. Ready gives the reason.
+func (c *Cluster) Stray() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.address.strayLocked() != ""
+}
+
 // lookInterval is between two looks at the addresses of this host.
 const lookInterval = time.Second
 

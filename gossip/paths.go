@@ -57,10 +57,7 @@ func (c *Cluster) Ways() []Way {
 		return nil
 	}
 	ways := c.paths.Faults()
-	c.mu.Lock()
-	stray := c.address.strayLocked() != ""
-	c.mu.Unlock()
-	// While this host's own address is in question, silence says nothing about the other member.
+	stray := c.Stray()
 	return slices.DeleteFunc(ways, func(w Way) bool { return stray && (w.Fault == NoReply || w.Fault == NoRoute) })
 }
 

@@ -66,6 +66,11 @@ func remoteIP(conn net.Conn) netip.Addr {
 	return addr.Addr().Unmap()
 }
 
+// localIP returns the address at which an inbound TCP connection was accepted.
+func localIP(conn net.Conn) netip.Addr {
+	return conn.LocalAddr().(*net.TCPAddr).AddrPort().Addr().Unmap()
+}
+
 // serveConn passes the streams of one inbound connection to memberlist until the connection
 // ends.
 func (t *Transport) serveConn(conn net.Conn) {

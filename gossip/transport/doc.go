@@ -5,7 +5,7 @@
 // here may change with any release.
 //
 // It also finds out at which address of this host others reach the port: address.go decides,
-// host_linux.go asks the kernel.
+// host_linux.go asks the kernel. Listen and Suspend let the port follow the address of an interface.
 //
 // All streams to one member share one TCP connection, through yamux. memberlist dials for
 // each message, and at some 470 a second to one address a host runs out of ports. Streams go

@@ -45,8 +45,8 @@ func (s *sockets) source() netip.Addr {
 	return netip.Addr{}
 }
 
-// Listen moves the port to the address bind, and ends all connections. It does nothing if the
-// arguments are those of the present sockets. After an error the transport is suspended.
+// Listen moves the port to the address bind. It does nothing if the arguments are those of the
+// present sockets. After an error the transport is suspended.
 //
 // If required is valid, the transport sends only while this host has that address. Otherwise
 // traffic for a tunnel that is gone would leave by the default route.
@@ -60,7 +60,7 @@ func (t *Transport) Listen(bind, required netip.Addr) error {
 	if s := t.sockets.Load(); s != nil && s.bind == bind && s.required == required {
 		return nil
 	}
-	_ = t.suspendLocked() // The old sockets are of no further use.
+	_ = t.suspendLocked(required) // The old sockets are of no further use.
 	at := netip.AddrPortFrom(bind, uint16(t.Port()))
 	tcp, udp, err := listen(at)
 	if err != nil {
@@ -76,18 +76,25 @@ func (t *Transport) Listen(bind, required netip.Addr) error {
 	return nil
 }
 
-// Suspend closes the port and all connections. Nothing is sent or received until Listen.
+// Suspend closes the port until Listen. Call it when the required address is gone.
 func (t *Transport) Suspend() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	_ = t.suspendLocked() // The sockets are of no further use.
+	if s := t.sockets.Load(); s != nil {
+		_ = t.suspendLocked(s.required) // The sockets are of no further use.
+	}
 }
 
-func (t *Transport) suspendLocked() error {
+// suspendLocked closes the sockets and all connections, except the inbound connections to the address
+// keep. While that address is gone, the other end would not learn of the close, and would lose the
+// first message that it sends after the address is back.
+func (t *Transport) suspendLocked(keep netip.Addr) error {
 	s := t.sockets.Swap(nil)
 	t.redialLocked()
 	for conn := range t.inward {
-		_ = conn.Close()
+		if localIP(conn) != keep {
+			_ = conn.Close()
+		}
 	}
 	if s == nil {
 		return nil

@@ -204,7 +204,7 @@ func (t *Transport) CloseIdle(idle time.Duration, keep map[string]bool) {
 func (t *Transport) Shutdown() error {
 	t.mu.Lock()
 	already := t.closed
-	err := t.suspendLocked()
+	err := t.suspendLocked(netip.Addr{})
 	t.closed = true
 	t.mu.Unlock()
 	if already {
@@ -264,9 +264,7 @@ func (t *Transport) ReachedAt() map[netip.Addr][]netip.Addr {
 	defer t.mu.Unlock()
 	reached := make(map[netip.Addr][]netip.Addr, len(t.perIP))
 	for conn, from := range t.inward {
-		if at, err := netip.ParseAddrPort(conn.LocalAddr().String()); err == nil {
-			reached[from] = append(reached[from], at.Addr().Unmap())
-		}
+		reached[from] = append(reached[from], localIP(conn))
 	}
 	return reached
 }

@@ -137,6 +137,17 @@ func TestAdviseFailover(t *testing.T) {
 	}
 }
 
+// TestAdviseWithoutAddress checks that a host which has lost its address does not suspect the others.
+func TestAdviseWithoutAddress(t *testing.T) {
+	s := status.Status{Encrypted: true, Members: []status.Member{{Node: "lb-2", State: "dead"}}}
+	for _, stray := range []bool{false, true} {
+		findings := Of(Facts{Status: s, Now: now, Stray: stray})
+		if suspects := len(findings.OfCode(status.CodeMemberSilent)) > 0; suspects == stray {
+			t.Errorf("stray %v: findings %v", stray, findings)
+		}
+	}
+}
+
 // TestAdviseOfReturned checks that the user is not told to start an agent that is running again,
 // but whose messages are refused.
 func TestAdviseOfReturned(t *testing.T) {
