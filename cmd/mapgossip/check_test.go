@@ -271,6 +271,19 @@ func TestCheck(t *testing.T) {
 	}
 }
 
+// TestCheckAwaitedInterface: a missing interface is a warning, because the agent would wait for it.
+func TestCheckAwaitedInterface(t *testing.T) {
+	dir := need.BPFFS(t)
+	pinMap(t, filepath.Join(dir, "flows"), 8)
+	for _, flag := range []string{"--bind", "--advertise"} {
+		r := invoke(t, nil, "agent", "--check", "--node", "lb-1", flag, "absent0:7946", "--http", "", "--insecure", "--capture", "scan",
+			"--state-dir", t.TempDir(), "--map", "flows="+dir+"/flows")
+		if r.code != exitOK || !strings.Contains(r.stdout, "warning: the agent would wait for interface absent0") {
+			t.Errorf("%s: %+v", flag, r)
+		}
+	}
+}
+
 // TestCheckResult: the last line says that traffic would not be encrypted, and that there are warnings to read.
 func TestCheckResult(t *testing.T) {
 	t.Parallel()

@@ -136,8 +136,8 @@ func TestBadUsage(t *testing.T) {
 		{args: with("lb-1"), stderr: []string{`unexpected argument "lb-1": agent takes flags only; 'mapgossip agent --help' lists them`}},
 		{args: ok, env: []string{"MAPGOSSIP_SCAN_INTERVAL=5", "MAPGOSSIP_CHECK=perhaps", "MAPGOSSIP_JOIN=a :1"}, stderr: []string{
 			`MAPGOSSIP_CHECK "perhaps": want true or false`, `MAPGOSSIP_SCAN_INTERVAL "5": ` + duration, `MAPGOSSIP_JOIN ":1": want HOST or HOST:PORT`}},
-		{args: []string{"agent", "--node", "", "--cluster", "a/b", "--bind", "x", "--sync-interval", "x"}, stderr: []string{
-			`--sync-interval "x": ` + duration, "no map to replicate: give --map NAME=TARGET at least once, or --config FILE", `--bind "x": ` + address,
+		{args: []string{"agent", "--node", "", "--cluster", "a/b", "--bind", "x.y", "--sync-interval", "x"}, stderr: []string{
+			`--sync-interval "x": ` + duration, "no map to replicate: give --map NAME=TARGET at least once, or --config FILE", `--bind "x.y": ` + address,
 			`cluster name "a/b" has the character '/': use letters, digits and . _ : -`}},
 
 		{args: []string{"members", "--http", ""}, stderr: []string{`--http "": want the address of an agent: HOST:PORT or unix:PATH`}},
