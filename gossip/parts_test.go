@@ -22,8 +22,8 @@ func TestParts(t *testing.T) {
 	guarded := types(&guard{}, &members{}, &contacts{}, &identity{})
 	replicating := types(&peer{}, &queries{}, &digester{}, &syncHost{}, &antientropy.Scheduler{}, &dispatcher{}, &relay{})
 	order := slices.Concat(types(&lifecycle{}, &endpoint{}, &localMaps{}), guarded,
-		types(&readiness{}, &roster{}, &reports{}, &proofs{}, &summaries{}, &resolver{}, &unifier{}, &reachability.Checker{}, &joiner{},
-			&addressWatcher{}, &detector{}, &broadcaster{}),
+		types(&readiness{}, &roster{}, &reports{}, &proofs{}, &summaries{}, &resolver{}, &unifier{}, &reachability.Checker{}, &addressWatcher{},
+			&joiner{}, &detector{}, &broadcaster{}),
 		replicating, types(&receiver{}, &Cluster{}))
 	for i, part := range order {
 		for field := range part.Elem().Fields() {
