@@ -27,6 +27,8 @@ func hostOf(t *testing.T, text string) (addrs []HostAddr) {
 				a.Deprecated = true
 			case "no-carrier":
 				a.NoCarrier = true
+			case "tentative":
+				a.Tentative = true
 			case "temporary":
 				a.Temporary = true
 			default:
@@ -106,6 +108,12 @@ func TestChoose(t *testing.T) {
 			present: Choice{netip.MustParseAddr("10.0.0.1"), ToSeed, "to-seed"}, want: "10.0.0.1", basis: ToSeed},
 		{name: "no carrier, and a seed on another link", host: "eth0 10.0.0.1/24 no-carrier; eth1 192.168.0.1/24", seen: "to-seed 10.0.0.1; to-seed 192.168.0.1",
 			present: Choice{netip.MustParseAddr("10.0.0.1"), ToSeed, "to-seed"}, want: "192.168.0.1", basis: ToSeed},
+		{name: "the seed turns out to be this host", host: "eth0 198.51.100.6/30; wg0 100.64.0.1/10", seen: "at-seed 100.64.0.1; out 198.51.100.6",
+			present: Choice{netip.MustParseAddr("198.51.100.6"), ToSeed, "to-seed"}, want: "100.64.0.1", basis: AtSeed},
+		{name: "the seed turns out to be this host's address on lo", host: "eth0 198.51.100.6/30; lo 10.255.0.1/32", seen: "at-seed 10.255.0.1; to-member 10.255.0.1; out 198.51.100.6",
+			present: Choice{netip.MustParseAddr("198.51.100.6"), ToSeed, "to-seed"}, want: "10.255.0.1", basis: ToMember},
+		{name: "the seed's name is gone, and members use the tunnel", host: "eth0 198.51.100.6/30; wg0 100.64.0.1/10", seen: "from-member 100.64.0.1; out 198.51.100.6",
+			present: Choice{netip.MustParseAddr("198.51.100.6"), ToSeed, "to-seed"}, want: "100.64.0.1", basis: FromMember},
 		{name: "the address is gone", host: "eth0 10.0.0.7/24", seen: "to-seed 10.0.0.7",
 			present: Choice{netip.MustParseAddr("10.0.0.1"), ToSeed, "to-seed"}, want: "10.0.0.7", basis: ToSeed},
 		{name: "only Docker's address is left", host: docker + "lo 10.9.9.9/32",
@@ -122,5 +130,21 @@ func TestChoose(t *testing.T) {
 				t.Error("it does not say why")
 			}
 		})
+	}
+}
+
+func TestChooseOn(t *testing.T) {
+	for _, c := range []struct{ name, on, host, seen, want string }{
+		{"evidence for another interface", "wg0", "eth0 11.0.0.1/24; wg0 10.0.0.1/24", "to-seed 11.0.0.1", "10.0.0.1"},
+		{"missing", "wg0", "eth0 11.0.0.1/24", "to-seed 11.0.0.1", "0.0.0.0"},
+		{"link-local and tentative", "wg0", "wg0 fe80::1/64; wg0 fd00::1/64 tentative", "", "0.0.0.0"},
+		{"both families", "wg0", "wg0 fd00::1/64; wg0 10.0.0.1/24", "", "10.0.0.1"},
+		{"the seeds have IPv6", "wg0", "wg0 10.0.0.1/24; wg0 fd00::1/64", "to-seed fd00::1", "fd00::1"},
+		{"a VIP", "eth0", "eth0 10.0.0.100/32; eth0 10.0.0.1/24", "", "10.0.0.1"},
+		{"a dummy interface", "dummy0", "eth0 11.0.0.1/24; dummy0 10.255.0.1/32", "", "10.255.0.1"},
+	} {
+		if got := ChooseOn(c.on, hostOf(t, c.host), seenBy(t, c.seen), Choice{}); got.Addr.String() != c.want {
+			t.Errorf("%s: chose %s, want %s", c.name, got.Addr, c.want)
+		}
 	}
 }
