@@ -23,6 +23,11 @@ func TestCheckBesideAnAgent(t *testing.T) {
 	if r.code != 0 || strings.Count(r.stdout, "the agent that runs has it") != 3 || !strings.Contains(r.stdout, "ready to run") {
 		t.Errorf("%+v", r)
 	}
+	elsewhere := func(address string) string { return "127.9.9.9" + address[strings.LastIndex(address, ":"):] }
+	r = invoke(t, nil, "agent", "--check", "--node", "lb-1", "--bind", elsewhere(p.bind), "--http", "", "--map", path, "--state-dir", t.TempDir())
+	if r.code != 0 || strings.Contains(r.stdout, "the agent that runs has it") {
+		t.Errorf("the same port at another address: %+v", r)
+	}
 }
 
 // TestCheckBesideAnAgentOfAContainer: the agent in a container has another network, so its

@@ -1,7 +1,10 @@
 package agent
 
 import (
+	"encoding/binary"
+	"encoding/hex"
 	"fmt"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -48,16 +51,26 @@ func runningAgents() (found []runningAgent) {
 	return found
 }
 
-// listensAt reports whether the agent listens at an address: a path, or a TCP port.
+// listensAt reports whether the agent listens at an address: a path, or a TCP address.
 func (r runningAgent) listensAt(e api.Endpoint) bool {
 	if e.Network == "unix" {
 		return r.hasSocket("unix", func(row []string) (string, bool) { return row[6], row[len(row)-1] == e.Address })
 	}
-	port, err := strconv.ParseUint(e.Address[strings.LastIndex(e.Address, ":")+1:], 10, 16)
-	listens := func(row []string) (string, bool) {
-		return row[9], row[3] == "0A" && strings.HasSuffix(row[1], fmt.Sprintf(":%04X", port))
-	}
+	wanted, err := net.ResolveTCPAddr("tcp", e.Address)
+	listens := func(row []string) (string, bool) { return row[9], row[3] == "0A" && conflicts(row[1], wanted) }
 	return err == nil && (r.hasSocket("tcp", listens) || r.hasSocket("tcp6", listens))
+}
+
+// conflicts reports whether a listener at an address of /proc/net/tcp or tcp6 prevents one at wanted.
+func conflicts(listed string, wanted *net.TCPAddr) bool {
+	words, port, _ := strings.Cut(listed, ":")
+	raw, _ := hex.DecodeString(words)
+	var ip net.IP
+	for ; len(raw) >= 4; raw = raw[4:] { // The kernel prints each 32 bits as a number in host order.
+		ip = binary.NativeEndian.AppendUint32(ip, binary.BigEndian.Uint32(raw))
+	}
+	hasWildcard := ip.IsUnspecified() || wanted.IP == nil || wanted.IP.IsUnspecified()
+	return port == fmt.Sprintf("%04X", wanted.Port) && (hasWildcard || ip.Equal(wanted.IP))
 }
 
 // hasSocket looks for a socket of the agent in a table of /proc/PID/net.
