@@ -3,35 +3,96 @@
 package mapwatch
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
 	"slices"
 
 	"github.com/cilium/ebpf"
+	"github.com/cilium/ebpf/btf"
 	"github.com/cilium/ebpf/link"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 )
 
-// mapsOnDevice returns the IDs of the maps with that name which the programs on a network interface
-// use, sorted. A missing interface is ErrNotFound.
-func mapsOnDevice(device, name string) ([]uint32, error) {
+// deviceMap is a map, and the first program on an interface that was found to use it.
+type deviceMap struct {
+	program uint32
+	info    mapInfo
+}
+
+// mapsOnDevice returns the maps with that name which the programs on a network interface use, sorted
+// by ID. A missing interface is ErrNotFound.
+func mapsOnDevice(device, name string) ([]deviceMap, error) {
 	extensions, err := extensionsByProgram() // This call comes first, because its error names a missing capability.
 	if err != nil {
 		return nil, explainID(err)
 	}
-	return walkDevice(device, extensions, func(mapName string) bool { return mapName == name })
+	maps, err := walkDevice(device, extensions)
+	return slices.DeleteFunc(maps, func(m deviceMap) bool { return m.name() != name }), err
 }
 
-// walkDevice is mapsOnDevice for the names that pass a test. It follows tail calls, and the replaced
-// functions of extensionsByProgram.
-func walkDevice(device string, extensions map[uint32][]uint32, wanted func(name string) bool) ([]uint32, error) {
+func (m deviceMap) name() string { return unix.ByteSliceToString(m.info.name[:]) }
+
+// wholeNames returns the names that the map can have in the source of its program. It returns none
+// if the program's BTF does not declare the map, as with loaders other than libbpf.
+func (m deviceMap) wholeNames() []string {
+	program, err := programInfo(ebpf.ProgramID(m.program))
+	if err != nil {
+		return nil
+	}
+	id, _ := program.BTFID()
+	types, err := typesByID(uint32(id))
+	if err != nil {
+		return nil
+	}
+	return declaredNames(types, uint32(id) == m.info.btfID, m.info)
+}
+
+// declaredNames returns the names in the section .maps that the kernel cuts to the name of a map. If
+// the map has its types from the same BTF, they tell such declarations apart.
+func declaredNames(types *btf.Spec, hasTheseTypes bool, info mapInfo) (names []string) {
+	var section *btf.Datasec
+	if err := types.TypeByName(".maps", &section); err != nil {
+		return nil
+	}
+	typeIDs := map[string]uint32{"key": info.keyType, "value": info.valueType}
+	differs := func(member btf.Member) bool {
+		pointer, isPointer := btf.As[*btf.Pointer](member.Type)
+		if !hasTheseTypes || !isPointer || typeIDs[member.Name] == 0 {
+			return false
+		}
+		id, err := types.TypeID(pointer.Target)
+		return err == nil && uint32(id) != typeIDs[member.Name]
+	}
+	for _, item := range section.Vars {
+		v, isVar := item.Type.(*btf.Var)
+		if !isVar || cutName(v.Name) != unix.ByteSliceToString(info.name[:]) {
+			continue
+		}
+		if definition, isStruct := btf.As[*btf.Struct](v.Type); isStruct && !slices.ContainsFunc(definition.Members, differs) {
+			names = append(names, v.Name)
+		}
+	}
+	return names
+}
+
+func idsOnDevice(maps []deviceMap) (ids []uint32) {
+	for _, m := range maps {
+		ids = append(ids, m.info.id)
+	}
+	return ids
+}
+
+// walkDevice is mapsOnDevice for all names. It follows tail calls, and the replaced functions of
+// extensionsByProgram.
+func walkDevice(device string, extensions map[uint32][]uint32) ([]deviceMap, error) {
 	pending, err := attachedTo(device)
 	if err != nil {
 		return nil, err
 	}
-	var found []uint32
+	var found []deviceMap
 	seenPrograms := make(map[uint32]bool)
 	seenMaps := make(map[ebpf.MapID]bool)
 	for len(pending) > 0 {
@@ -51,31 +112,32 @@ func walkDevice(device string, extensions map[uint32][]uint32, wanted func(name 
 				continue
 			}
 			seenMaps[id] = true
-			mapName, callees, err := nameAndCallees(uint32(id))
-			if err != nil && !errors.Is(err, ErrNotFound) {
+			info, callees, err := infoAndCallees(uint32(id))
+			if errors.Is(err, ErrNotFound) { // The map has just been freed.
+				continue
+			}
+			if err != nil {
 				return nil, err
 			}
 			pending = append(pending, callees...)
-			if wanted(mapName) {
-				found = append(found, uint32(id))
-			}
+			found = append(found, deviceMap{program, info})
 		}
 	}
-	slices.Sort(found)
+	slices.SortFunc(found, func(a, b deviceMap) int { return cmp.Compare(a.info.id, b.info.id) })
 	return found, nil
 }
 
-// nameAndCallees returns the name of a map, and the programs in it if it is a prog_array.
-func nameAndCallees(id uint32) (name string, callees []uint32, err error) {
+// infoAndCallees returns the description of a map, and the programs in it if it is a prog_array.
+func infoAndCallees(id uint32) (info mapInfo, callees []uint32, err error) {
 	f, err := Target{ID: id}.openHandle()
 	if err != nil {
-		return "", nil, err
+		return info, nil, err
 	}
 	defer unix.Close(f.fd)
 	if f.info.mapType == unix.BPF_MAP_TYPE_PROG_ARRAY {
 		callees, err = readOuter(f.fd, int(f.info.keyBytes), int(f.info.maxEntries))
 	}
-	return unix.ByteSliceToString(f.info.name[:]), callees, err
+	return f.info, callees, err
 }
 
 // attachedTo returns the IDs of the XDP, tc, tcx and netkit programs on an interface of this network

@@ -169,3 +169,19 @@ func TestDeviceWithOneMapTwice(t *testing.T) {
 		byFilter(netlink.HANDLE_MIN_EGRESS)(t, device, m)
 	}, "wan")
 }
+
+// TestDeviceNamesTheCauseOfNamesakes covers one program with two maps, and two programs with one each.
+func TestDeviceNamesTheCauseOfNamesakes(t *testing.T) {
+	enterNetwork(t)
+	v4, _ := createMap(t, "blocked_addresses_v4", ebpf.Hash)
+	v6, _ := createMap(t, "blocked_addresses_v6", ebpf.Hash)
+	attachXDP(t, "wan", usesOf(v4, v6))
+	attachXDP(t, "lan", usesOf(v4))
+	byFilter(netlink.HANDLE_MIN_EGRESS)(t, "lan", v6)
+	for device, want := range map[string]string{"wan": "differ in their first 15 bytes", "lan": "so that all loads share it"} {
+		_, err := openHost(t).Describe("dev:" + device + "/blocked_addresses_v4")
+		if !errors.Is(err, mapwatch.ErrAmbiguous) || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: %v", device, err)
+		}
+	}
+}

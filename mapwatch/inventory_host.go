@@ -98,8 +98,8 @@ func mapsByInterface() (all []reachedMaps, err error) {
 	for _, i := range interfaces {
 		name := i.Attrs().Name
 		// A dev: target would fail where the walk does, so such an interface offers none.
-		if maps, err := walkDevice(name, extensions, func(string) bool { return true }); err == nil && len(maps) > 0 {
-			all = append(all, reachedMaps{name, maps})
+		if maps, err := walkDevice(name, extensions); err == nil && len(maps) > 0 {
+			all = append(all, reachedMaps{name, idsOnDevice(maps)})
 		}
 	}
 	return all, nil

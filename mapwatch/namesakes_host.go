@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"slices"
 
 	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
@@ -90,17 +91,31 @@ func (t Target) openName() (int, error) {
 }
 
 func (t Target) openOnDevice() (int, error) {
-	ids, err := mapsOnDevice(t.Device, t.Name)
-	switch {
-	case err != nil:
+	maps, err := mapsOnDevice(t.Device, t.Name)
+	if err != nil {
 		return -1, err
-	case len(ids) == 0:
-		return -1, fmt.Errorf("%w: no program on %s uses a map with this name ('mapgossip suggest' lists the maps)", ErrNotFound, t.Device)
-	case len(ids) > 1:
-		return -1, fmt.Errorf("%w: the programs on %s use %d maps with this name, IDs %s; detach the outdated program, or use a pin path",
-			ErrAmbiguous, t.Device, len(ids), joinIDs(ids))
 	}
-	return openID(ids[0])
+	var others []string
+	if t.Whole != "" {
+		maps = slices.DeleteFunc(maps, func(m deviceMap) bool {
+			names := m.wholeNames()
+			others = append(others, names...)
+			return len(names) > 0 && !slices.Contains(names, t.Whole)
+		})
+	}
+	switch {
+	case len(maps) == 0 && len(others) > 0:
+		return -1, fmt.Errorf("%w: no program on %s uses a map with this name, but one uses %s: correct the target if you mean that map", ErrNotFound, t.Device, others[0])
+	case len(maps) == 0:
+		return -1, fmt.Errorf("%w: no program on %s uses a map with this name ('mapgossip suggest' lists the maps)", ErrNotFound, t.Device)
+	case len(maps) > 1 && maps[0].program == maps[1].program:
+		return -1, fmt.Errorf("%w: one program on %s uses several maps that the kernel calls %s, IDs %s; give the maps names that differ in their first %d bytes, or use a pin path",
+			ErrAmbiguous, t.Device, t.Name, joinIDs(idsOnDevice(maps)), NameBytes)
+	case len(maps) > 1:
+		return -1, fmt.Errorf("%w: the programs on %s use %d maps with this name, IDs %s, because each load of an object creates its own maps, as at the ingress and the egress; "+
+			"pin the map so that all loads share it (LIBBPF_PIN_BY_NAME), or detach a program if it is outdated", ErrAmbiguous, t.Device, len(maps), joinIDs(idsOnDevice(maps)))
+	}
+	return openID(maps[0].info.id)
 }
 
 // mapsNamed returns the IDs of all maps with that name.

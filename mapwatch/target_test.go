@@ -23,7 +23,7 @@ func TestParseTarget(t *testing.T) {
 		"name:flows/*":           {Name: "flows", Inner: true},
 		"dev:eth0/flows":         {Device: "eth0", Name: "flows"},
 		"dev:bond0.7/flows/*":    {Device: "bond0.7", Name: "flows", Inner: true},
-		"dev:a/sixteen_bytes_on": {Device: "a", Name: "sixteen_bytes_o"},
+		"dev:a/sixteen_bytes_on": {Device: "a", Name: "sixteen_bytes_o", Whole: "sixteen_bytes_on"},
 		"id:42/*":                {ID: 42, Inner: true},
 		"/sys/fs/bpf/flows/*":    {Path: "/sys/fs/bpf/flows/*"},
 	} {
@@ -71,6 +71,14 @@ func TestParseTargetRefuses(t *testing.T) {
 		_, err := mapwatch.ParseTarget(text)
 		if !errors.Is(err, mapwatch.ErrTarget) || !strings.Contains(err.Error(), why) {
 			t.Errorf("%q: error is %v, want ErrTarget that says %q", text, err, why)
+		}
+	}
+}
+
+func TestCutName(t *testing.T) {
+	for text, want := range map[string]bool{"name:sixteen_bytes_on": true, "dev:a/sixteen_bytes_on/*": true, "name:sixteen_bytes_o": false, "/bpf/sixteen_bytes_on": false} {
+		if name, isCut := mapwatch.CutName(text); isCut != want || (isCut && name != "sixteen_bytes_o") {
+			t.Errorf("%s: %q, %t", text, name, isCut)
 		}
 	}
 }
