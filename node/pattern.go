@@ -14,6 +14,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/advisor"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
@@ -401,14 +402,17 @@ func (x *expansion) examine(c option.Parsed) (mapwatch.Shape, error) {
 }
 
 // examineBound notes whether a newly bound kernel map is frozen or read-only, and warns if it holds a program's global variables
-// and the configuration does not say which of them are local.
+// and the configuration does not say which of them are local. It also logs a name that the kernel has cut.
 func (bd *binder) examineBound(b *binding) {
 	c := b.MapConfig
 	d, err := bd.kernel.Describe(c.Target)
 	b.frozen = err == nil && (d.Frozen || d.ReadOnly != "")
-	if err == nil && d.Globals && !b.HasLocalFields() && !option.IsVouchedFor(b.Parsed) {
+	if err == nil && d.Globals && advisor.HasUndeclaredGlobals(bd.kernel, b.Parsed) {
 		bd.log.Warn("map has the global variables of a program: one host's writes replace the variables on all other hosts; give each host's own variables the field kind local, or add 'value: same' to the fields if there are none", "map", c.Name, "target", c.Target,
 			"code", string(status.CodeMissingField))
+	}
+	if name, isCut := mapwatch.CutName(c.Target); isCut {
+		bd.log.Info("the kernel keeps only the beginning of the map's name, which another map can have too", "map", c.Name, "target", c.Target, "kernel_name", name)
 	}
 }
 

@@ -71,7 +71,7 @@ func (s *sampling) missing(b *feature.Map) string { return s.monitor(b).Missing(
 // newSampler returns a sampler of b, which has a kernel map.
 func (s *sampling) newSampler(b *feature.Map) *advisor.Sampler {
 	id := b.Kernel.Watched()[0].Shape().ID // several kernel maps together have another ID
-	return advisor.NewSampler(b.Kernel, id, b.Types, b.FieldList, s.newView())
+	return advisor.NewSampler(b.Kernel, id, b.Parsed, s.newView())
 }
 
 // samples reports whether a full scan that begins now is sampled. Long values are data, and not the

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
@@ -14,6 +15,7 @@ import (
 
 const (
 	bpftraceProfile = "bpftrace"
+	scriptPrefix    = "AT_" // scriptPrefix stands for the @ in the name of a map.
 
 	// noSum says why the profile does not apply to a map, in words that follow "because".
 	noSum = "its programs are not seen to only add to it, as bpftrace's count(), sum(), avg(), stats(), hist() and lhist() do"
@@ -22,9 +24,15 @@ const (
 		"If the script is only starting, wait"
 )
 
+// IsOfScript reports whether c has the profile bpftrace, and the kernel map with this name is one of
+// a script's. Those that the user has not chosen stay on their host.
+func IsOfScript(c option.Parsed, name string) bool {
+	return c.Profile == bpftraceProfile && strings.HasPrefix(name, scriptPrefix)
+}
+
 // isAggregation reports whether a map looks like one of bpftrace's aggregations, such as count().
 func isAggregation(shape mapwatch.Shape) bool {
-	return strings.HasPrefix(shape.Name, "AT_") && shape.IsPerCPU() && shape.ValueBytes == 8
+	return strings.HasPrefix(shape.Name, scriptPrefix) && shape.IsPerCPU() && shape.ValueBytes == 8
 }
 
 // asAdditions returns the uses of an aggregation, with each accumulation as an addition. Only sum()

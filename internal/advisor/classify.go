@@ -9,6 +9,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/option/syntax"
 	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
@@ -22,7 +23,7 @@ func newCandidate(o *observation) *candidate {
 	c.Target = o.target
 	c.addsUp = o.isSum()
 	if t, err := mapwatch.ParseTarget(strings.TrimSuffix(o.target, "/*")); err == nil && t.Path == "" {
-		c.Name = cmp.Or(o.shape.Name, t.Name, "map")
+		c.Name = cmp.Or(syntax.DefaultName(o.target), o.shape.Name, "map")
 	}
 	return c
 }

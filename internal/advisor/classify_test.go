@@ -7,6 +7,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
 	"github.com/mapgossip/mapgossip/internal/host/hosttest"
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
@@ -30,5 +31,15 @@ func TestMapWithInodeKeysIsNotSharedEvenIfChosen(t *testing.T) {
 	questions := strings.Join(p.Questions, "\n")
 	if err != nil || p.Shared || !strings.Contains(questions, want) || strings.Contains(questions, "same") {
 		t.Errorf("by itself: %+v, %v", p, err)
+	}
+}
+
+// TestProposedNameIsTheDefault checks that hosts share a map whether suggest or --map has named it.
+func TestProposedNameIsTheDefault(t *testing.T) {
+	for target, want := range map[string]string{"dev:eth0/sixteen_bytes_on": "sixteen_bytes_o", "dev:eth0/sixteen_bytes_o": "sixteen_bytes_o", "name:sixteen_bytes_on": "sixteen_bytes_on"} {
+		proposed := newCandidate(&observation{target: target, shape: mapwatch.Shape{Name: "sixteen_bytes_o"}})
+		if c, err := option.ParseMap(target); err != nil || c.Name != want || proposed.Name != want {
+			t.Errorf("%s: --map names it %s (%v), and suggest %s; want %s", target, c.Name, err, proposed.Name, want)
+		}
 	}
 }

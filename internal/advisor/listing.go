@@ -121,6 +121,8 @@ func (s summarizer) condense(p Proposal, o *observation, uses []code.Use) (_ Sha
 	switch {
 	case o.err != nil && !p.Unshareable:
 		return CannotTell, o.err.Error()
+	case o.Globals && !o.Frozen:
+		return WithOptions, "fields must say which global variables are each host's own"
 	case !o.chosen || p.Unshareable:
 		return NotShared, p.Why
 	}

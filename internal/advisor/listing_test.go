@@ -23,6 +23,8 @@ func TestSummarize(t *testing.T) {
 	add("seen", mapwatch.TypeHash, usesOf(firstWord, code.StoresClock)...)
 	add("each", mapwatch.TypePerCPUHash)
 	add("rules", mapwatch.TypeHash)
+	bss := kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/bss", Name: "lb.bss", Type: mapwatch.TypeArray, MaxEntries: 1}).Shape()
+	maps = append(maps, mapwatch.Listed{ID: bss.ID, Name: bss.Name, Target: bss.Target})
 	maps = append(maps, mapwatch.Listed{ID: 999, Name: "freed", Target: "name:freed"})
 	verdicts := func(ctx context.Context) string {
 		all, err := Summarize(ctx, kernel, hosttest.View(), maps)
@@ -38,7 +40,8 @@ func TestSummarize(t *testing.T) {
 	want := "rules: yes: \n" +
 		"hits: with options: its programs count in value[0:8]\n" +
 		"seen: with options: its programs keep this host's uptime in value[0:8]\n" +
-		"each: with options: it has a value for each CPU"
+		"each: with options: it has a value for each CPU\n" +
+		"lb.bss: with options: fields must say which global variables are each host's own"
 	if got := verdicts(t.Context()); got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}

@@ -3,10 +3,12 @@ package advisor
 import (
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
 	"github.com/mapgossip/mapgossip/internal/host"
+	"github.com/mapgossip/mapgossip/internal/keytext"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/scan"
 	"github.com/mapgossip/mapgossip/internal/schema"
@@ -54,8 +56,13 @@ type Sampler struct {
 }
 
 // NewSampler returns a Sampler without samples. The Sampler owns view.
-func NewSampler(m TypedMap, id uint32, types string, fields []schema.Field, view *host.View) *Sampler {
-	samples, _ := newSamples(m, types) // The agent reports a wrong types file when it binds the map.
+func NewSampler(m TypedMap, id uint32, c option.Parsed, view *host.View) *Sampler {
+	samples, _ := newSamples(m, c.Types) // The agent reports a wrong types file when it binds the map.
+	fields := c.FieldList
+	isOfKey := func(f schema.Field) bool { return strings.HasPrefix(f.Name, "key") }
+	if c.Key == keytext.Text && !slices.ContainsFunc(fields, isOfKey) { // A text means the same on all hosts.
+		fields = append(slices.Clone(fields), schema.Field{Name: "key", Kind: schema.Same})
+	}
 	return &Sampler{ID: id, samples: samples, view: view, fields: fields}
 }
 

@@ -242,7 +242,8 @@ func (r *Result) account(ctx context.Context, in reach, replicated, allocators [
 		m.needed = sessions || allocates != "" || share != "" && sample.Inserts(m.uses) && !sample.IsStatistics(m.title())
 		excluded := slices.ContainsFunc(m.pins, s.excludes)
 		m.local = s.Local.Confirms(m.Name, m.pins) || (excluded || s.Local.Has(m.Name, m.pins)) && !m.risky ||
-			slices.ContainsFunc(profiles, func(p profile.Profile) bool { return p.IsLocal(m.title()) })
+			slices.ContainsFunc(profiles, func(p profile.Profile) bool { return p.IsLocal(m.title()) }) ||
+			slices.ContainsFunc(s.Configs, func(c option.Parsed) bool { return advisor.IsOfScript(c, m.Name) })
 		inner := in.inner[m.ID]
 		switch {
 		case !isOther(m.ID), len(inner) > 0 && !slices.ContainsFunc(inner, isOther):
@@ -484,7 +485,7 @@ func (s Setup) read(ctx context.Context, of unshared) (status.Digest, meaning, e
 			}
 		}
 	}
-	sampler := advisor.NewSampler(m, of.ID, "", nil, s.view())
+	sampler := advisor.NewSampler(m, of.ID, option.Parsed{}, s.view())
 	sampler.Read(ctx, m)
 	fields, _ := sampler.Compare(of.uses)
 	for _, f := range fields {

@@ -292,9 +292,9 @@ func TestOptions(t *testing.T) {
 }
 
 // TestGlobals checks that replicated global variables are a question until a field declares them
-// local or the same on all hosts.
+// local or the same on all hosts, or each has a field.
 func TestGlobals(t *testing.T) {
-	for fields, want := range map[string]int{"": 1, "value[0:4]: local confirmed": 0, vouch: 0} {
+	for fields, want := range map[string]int{"": 1, "value[0:4]: local confirmed": 0, vouch: 0, "value[0:4]: count up": 1, "value[0:8]: count up": 0} {
 		a := &agent{Kernel: fake.NewKernel(nil), configured: []option.MapConfig{{Name: "bss", Target: dir + "bss", MapOptions: option.MapOptions{Fields: fields}}}}
 		m := a.AddMap(mapwatch.Shape{Target: dir + "bss", Name: "nat.bss", Type: mapwatch.TypeArray, MaxEntries: 1})
 		m.SetUses(use(code.Reads))
@@ -347,5 +347,30 @@ func TestInodeKeys(t *testing.T) {
 	list := compareWith(t, here.onHost(3), there.onHost(7))
 	if len(list) != 1 || list[0].Code != finding.CodeHostKeys || list[0].Severity != finding.Suspect || strings.Contains(list[0].String(), "same") {
 		t.Errorf("%q", list.Lines())
+	}
+}
+
+// TestTextKey checks that a key that is declared as text needs no field.
+func TestTextKey(t *testing.T) {
+	for key, want := range map[string]int{"": 1, "text": 0} {
+		a := newAgent("")
+		a.configured[0].Key = key
+		a.flows.SetUses(code.Use{Member: code.Member{Key: true, Bytes: 8}, Does: code.StoresUnknown})
+		if list, err := a.audit(t); err != nil || len(list) != want {
+			t.Errorf("key=%s: %q, %v", key, list.Lines(), err)
+		}
+	}
+}
+
+// TestOtherMapsOfAScript checks that the profile bpftrace asks for no further map of the script.
+func TestOtherMapsOfAScript(t *testing.T) {
+	for name, want := range map[string]int{"AT_n": 0, "other": 1} {
+		a := newAgent("")
+		a.configured[0].Profile = "bpftrace"
+		a.flows.SetUses(use(code.Reads))
+		a.AddMap(mapwatch.Shape{Target: a.second, Name: name}).SetUses(use(code.Reads), use(code.StoresOther))
+		if list, err := a.audit(t); err != nil || len(list.OfCode(status.CodeUnsharedMap)) != want {
+			t.Errorf("%s: %q, %v", name, list.Lines(), err)
+		}
 	}
 }

@@ -74,7 +74,7 @@ func (s Setup) examine(ctx context.Context, m Map, probe schema.Field, watch boo
 	var o sample.Opinion
 	for _, target := range targets {
 		if open, err := s.Kernel.Open(target); err == nil {
-			sampler := advisor.NewSampler(open, 0, "", nil, s.view())
+			sampler := advisor.NewSampler(open, 0, option.Parsed{}, s.view())
 			sampler.ReadLong(ctx, open)
 			o = sample.Examine(sampler.Samples(), probe)
 			if watch && o.Kind == schema.Time && o.Support > sample.Silent {

@@ -256,6 +256,22 @@ func Declares(w *Watched, fields []schema.Field, m code.Member) bool {
 	return slices.ContainsFunc(fields, func(f schema.Field) bool { return overlaps(w.locate(f), m) })
 }
 
+// DeclaresValue reports whether the fields cover all bytes of the value, apart from padding.
+func (w *Watched) DeclaresValue(fields []schema.Field) bool {
+	value := w.Value.Layout
+	value.Bytes = w.Value.Bytes // A value without a type has no size in its layout.
+	return coversMembers(w.declared(fields), value, 0)
+}
+
+// coversMembers is DeclaresValue for the part of the value with the type l at an offset in bytes.
+func coversMembers(declared []bool, l layout.Layout, at int) bool {
+	if l.Kind != layout.Struct {
+		end := min(at+l.Bytes, len(declared))
+		return !slices.Contains(declared[min(at, end):end], false)
+	}
+	return !slices.ContainsFunc(l.Fields, func(f layout.Field) bool { return !coversMembers(declared, f.Layout, at+f.Offset/8) })
+}
+
 func overlaps(a, b code.Member) bool {
 	return a.Key == b.Key && schema.Overlap(a.At, a.Bytes, b.At, b.Bytes)
 }
