@@ -21,6 +21,8 @@ func CheckPerCPU(o option.MapOptions, shape mapwatch.Shape) error {
 	case shape.IsPerCPU() && o.PerCPU == "":
 		return fmt.Errorf("%w: in a map of type %s, each CPU has a value of its own: say what these are. percpu=%s: rules or settings, the same for all CPUs; percpu=%s: connections or the like, and what one CPU has is good for all; percpu=%s: counters",
 			option.ErrConfig, shape.Type, option.PerCPUSame, option.PerCPUAny, option.PerCPUSum)
+	case !shape.IsPerCPU() && o.Profile == "bpftrace":
+		return fmt.Errorf("%w: profile bpftrace is for the per-CPU maps of count() and sum(); this one is of type %s, as for @x++ or @x = 1: write count() or sum() in the script", option.ErrConfig, shape.Type)
 	case !shape.IsPerCPU() && o.PerCPU != "":
 		return fmt.Errorf("%w: percpu=%s is for per-CPU maps; this one is of type %s: leave it out", option.ErrConfig, o.PerCPU, shape.Type)
 	}

@@ -2,6 +2,7 @@ package hostmap
 
 import (
 	"hash/maphash"
+	"strings"
 	"testing"
 	"time"
 
@@ -61,5 +62,12 @@ func TestLevellingRestoresNoDeletedElement(t *testing.T) {
 	m.Apply(writes)
 	if program.Len() != 0 || writes[0].Err != nil {
 		t.Errorf("the map has %q, and the error is %v", program.Content(), writes[0].Err)
+	}
+}
+
+func TestCheckPerCPUNamesTheProfile(t *testing.T) {
+	err := CheckPerCPU(option.MapOptions{Profile: "bpftrace", PerCPU: option.PerCPUSum}, mapwatch.Shape{Type: mapwatch.TypeHash})
+	if err == nil || !strings.Contains(err.Error(), "write count() or sum()") {
+		t.Errorf("the error is %v", err)
 	}
 }
