@@ -35,7 +35,7 @@ type test func(b []byte) bool
 //   - an address, a prefix, or the first octets of an IPv4 address. It matches each address in the key
 //     and in the value. In an LPM trie it matches the prefixes that cover it, and those within it
 //   - FIELD=VALUE, for a field of the key or of the value
-//   - value=VALUE, for the whole value
+//   - value=VALUE, for the whole value, as 'mapgossip put' takes it. A text with two meanings matches both
 //
 // Errors wrap keytext.ErrKey.
 func parseFilter(text string, t types) (filter, error) {
@@ -85,10 +85,8 @@ func (t *types) parseTerm(text string) (term, error) {
 		}
 		found.value = appendAddressTests(nil, prefix, layout.Field{Layout: t.value})
 	}
-	want, mask, valueErr := t.parseValue(text)
-	if valueErr == nil && want != nil {
-		found.value = append(found.value, equals(want, mask))
-	}
+	valueTests, valueErr := t.parseValue(text)
+	found.value = append(found.value, valueTests...)
 	switch {
 	case len(found.key)+len(found.value) > 0:
 		return found, nil
@@ -98,25 +96,27 @@ func (t *types) parseTerm(text string) (term, error) {
 	return term{}, fmt.Errorf("search for %q: %w", keytext.Shorten(text), err)
 }
 
-// parseValue parses a filter term about values, such as FIELD=VALUE. A value matches if it equals
-// want in the bits of mask. want is nil if the term is not about values.
-func (t *types) parseValue(text string) (want, mask []byte, err error) {
-	hasFields := len(t.value.Fields) > 0
-	whole, isWhole := strings.CutPrefix(text, "value=")
-	if hasFields && strings.ContainsAny(text, "=:") {
-		want, mask, err = t.value.ParsePattern(text)
-		if err == nil {
-			return want, mask, nil
+// parseValue returns a test for each meaning that a term has for values: FIELD=VALUE, and
+// value=VALUE for the whole value. It returns no test and no error if the term is not about values.
+func (t *types) parseValue(text string) (tests []test, err error) {
+	var meanings []string
+	if len(t.value.Fields) > 0 && strings.ContainsAny(text, "=:") {
+		// An address has colons too, so the type must read the text as fields.
+		if _, _, err = t.value.ParsePattern(text); err == nil {
+			meanings = append(meanings, text)
 		}
 	}
-	if !isWhole {
-		return nil, nil, err
+	if whole, isWhole := strings.CutPrefix(text, "value="); isWhole {
+		meanings = append(meanings, whole)
 	}
-	want, mask, err = t.value.ParsePattern(whole)
-	if err == nil && len(want) != t.shape.ValueBytes {
-		err = fmt.Errorf("want %d bytes in hex", t.shape.ValueBytes)
+	for _, meaning := range meanings {
+		var values keytext.Keys
+		values, err = keytext.SearchValues(meaning, t.shape.ValueBytes, t.value)
+		if err == nil {
+			tests = append(tests, values.Match)
+		}
 	}
-	return want, mask, err
+	return tests, err
 }
 
 // parseAddress reads an address or a prefix, and takes 10.1 and 10.1. for 10.1.0.0/16. The result
@@ -183,18 +183,6 @@ func overlaps(prefix netip.Prefix) test {
 		address, _ := netip.AddrFromSlice(key[4:])
 		own := netip.PrefixFrom(address, int(binary.NativeEndian.Uint32(key)))
 		return own.Overlaps(prefix) || own.Overlaps(mapped)
-	}
-}
-
-// equals tests whether bytes are equal to want in the bits of mask.
-func equals(want, mask []byte) test {
-	return func(b []byte) bool {
-		for i := range min(len(b), len(want)) {
-			if (b[i]^want[i])&mask[i] != 0 {
-				return false
-			}
-		}
-		return len(b) == len(want)
 	}
 }
 

@@ -35,6 +35,12 @@ func TestFilter(t *testing.T) {
 	trie := func(bytes int) types {
 		return types{shape: mapwatch.Shape{Type: mapwatch.TypeLPMTrie, KeyBytes: 4 + bytes, ValueBytes: 1}}
 	}
+	valued := func(size int, by layout.Layout) types {
+		return types{shape: mapwatch.Shape{KeyBytes: 4, ValueBytes: size}, value: by}
+	}
+	holding := func(value ...byte) crdt.Entry { return crdt.Entry{Key: []byte{10, 1, 2, 3}, Value: value} }
+	u32, u8 := layout.Layout{Kind: layout.Int, Type: "__u32", Bytes: 4}, layout.Layout{Kind: layout.Int, Type: "__u8", Bytes: 1}
+	one, thousand := holding(binary.NativeEndian.AppendUint32(nil, 1)...), holding(binary.NativeEndian.AppendUint16(nil, 1000)...)
 	for name, c := range map[string]struct {
 		types            types
 		entry            crdt.Entry
@@ -46,6 +52,15 @@ func TestFilter(t *testing.T) {
 			"10.0.0.2;9.9.9.9;dport=80;daddr=10.0.0.1;dport=443 mark=1;2001:db8::1;192.1.", "nonsense;port=1;dport=x;,;300.1."},
 		"tombstone":      {flowTypes(), crdt.Entry{Key: flow.Key, Deleted: true}, "10.0.0.1;dport=443", "172.16.0.5;mark=0", ""},
 		"no types":       {types{shape: flowTypes().shape}, flow, "10.0.0.1;192.0.2.7;value=09090909ac100005", "0.0.1.192", "dport=443;value=09"},
+		"untyped number": {valued(4, layout.Layout{}), one, "value=1;10.1.2.3 value=1", "value=2", "value=;value=4294967296;value=+1h"},
+		"untyped bytes":  {valued(4, layout.Layout{}), holding(10, 0, 0, 1), "value=10.0.0.1;value=0a 00 00 01;value=hex a 0 0 1;value=0a:00:00:01", "value=10.0.0.2", ""},
+		"typed number":   {valued(4, u32), one, "value=1;value=0x1;value=0x00000001", "value=2", "value=x"},
+		"typed bytes":    {valued(4, u32), holding(10, 0, 0, 1), "value=0a000001;value=0x0a000001;value=0a 00 00 01", "value=0a000002", ""},
+		"as a number":    {valued(2, layout.Layout{}), thousand, "value=1000", "value=0x1000", ""},
+		"as bytes":       {valued(2, layout.Layout{}), holding(0x10, 0), "value=1000;value=0x1000", "value=1001", ""},
+		"one byte":       {valued(1, layout.Layout{}), holding(10), "value=10;value=0a", "value=11", ""},
+		"typed byte":     {valued(1, u8), holding(10), "value=10;value=0a", "value=11", ""},
+		"struct as hex":  {flowTypes(), flow, "value=09090909ac100005;value={mark: 0x09090909};value=mark=0x09090909", "value=09090909ac100006", ""},
 		"list":           {list(keytext.IPv4), crdt.Entry{Key: []byte{10, 1, 2, 3}, Value: []byte{1}}, "10.1.2.3;10.0.0.0/8;10.;value=01", "3.2.1.10;value=02", "10;2001:db8::1"},
 		"host order":     {list(keytext.IPv4HostOrder), crdt.Entry{Key: binary.NativeEndian.AppendUint32(nil, 0x0a010203)}, "10.1.2.3;10.1", "3.2.1.10", ""},
 		"trie":           {trie(4), crdt.Entry{Key: trieKey(16, 10, 1, 0, 0)}, "10.1.2.3;10.1.0.0/16;10.0.0.0/8;10.1.2.0/24", "10.2.0.1;::1", ""},

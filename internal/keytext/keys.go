@@ -65,6 +65,20 @@ func ParseValues(text string, size int, by layout.Layout) (Keys, error) {
 	return parse(text, mapwatch.Shape{KeyBytes: size}, by)
 }
 
+// SearchValues is ParseValues for a search. Where a write refuses a text because it can be a number or
+// bytes (OfDigits), the result matches both.
+func SearchValues(text string, size int, by layout.Layout) (Keys, error) {
+	values, err := ParseValues(text, size, by)
+	if err != nil {
+		return Keys{}, err
+	}
+	if n, differs := otherNumber(strings.TrimSpace(text), values.first(), &by); differs {
+		number, _ := ParseValues(spellNumber(n, size, &by), size, by) // An error leaves no readings.
+		values.readings = append(values.readings, number.readings...)
+	}
+	return values, nil
+}
+
 // parse is Parse for callers that name the subject of an error themselves.
 func parse(text string, shape mapwatch.Shape, by layout.Layout) (Keys, error) {
 	text = strings.TrimSpace(strings.ReplaceAll(text, "\u00a0", " "))
