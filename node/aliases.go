@@ -87,6 +87,9 @@ type (
 	// Member is one member of the cluster as this one sees it.
 	// See [github.com/mapgossip/mapgossip/node/status.Member].
 	Member = status.Member
+	// OtherLayout is a member's layout of a map, where that differs from this member's.
+	// See [github.com/mapgossip/mapgossip/node/status.OtherLayout].
+	OtherLayout = status.OtherLayout
 	// Room says what the kernel map of one member can hold.
 	// See [github.com/mapgossip/mapgossip/node/status.Room].
 	Room = status.Room

@@ -24,10 +24,12 @@ func TestUnconfirmedNamesWhoMayLackTheWrite(t *testing.T) {
 		{Node: "full", State: alive, Missing: []node.Missing{{Map: "bans", Waiting: 1}}},
 		{Node: "silent", State: alive, Unproven: []string{"bans"}},
 		{Node: "unloaded", State: alive, Lacks: []string{"bans"}},
+		{Node: "wider", State: alive, Lacks: []string{"bans"}, OtherLayouts: []node.OtherLayout{{Map: "bans"}}},
 		{Node: "holding", State: alive, Lacks: []string{"bans"}, HeldBack: []string{"bans"}},
 		{Node: "other", State: alive, Lacks: []string{"flows"}, Unproven: []string{"flows"}},
 	}}
-	want := []string{"missed is down", "full has a kernel map that is full or refuses writes", "silent has not answered", "unloaded does not have the map", "holding holds the map back"}
+	want := []string{"missed is down", "full has a kernel map that is full or refuses writes", "silent has not answered", "unloaded does not have the map",
+		"wider has another layout of the map", "holding holds the map back"}
 	if got := unconfirmed(s, "bans"); !slices.Equal(got, want) {
 		t.Errorf("got %q", got)
 	}

@@ -24,6 +24,7 @@ func Members(known []gossip.Member, census gossip.Census) []status.Member {
 			WhyNot: whyNot(m, census), Differ: append([]string{}, m.Differ...), Lacks: append([]string{}, m.Lacks...),
 			Alone: append([]string{}, m.Alone...), Missing: missing(m.Missing), Room: rooms(m.Room),
 			Without: append([]string{}, m.Without...), Unbacked: unbacked(m.Unbacked), Absent: m.Absent, HeldBack: m.HeldBack,
+			OtherLayouts: otherLayouts(m),
 		})
 	}
 	slices.SortFunc(members, func(a, b status.Member) int {
@@ -119,6 +120,16 @@ func missing(known map[string]gossip.Missing) []status.Missing {
 	return list
 }
 
+// otherLayouts returns the maps that count as missing on a member because of their layout.
+func otherLayouts(m gossip.Member) (list []status.OtherLayout) {
+	for _, name := range m.Lacks {
+		if layout := m.OtherLayouts[name]; layout != "" {
+			list = append(list, status.OtherLayout{Map: name, Layout: layout})
+		}
+	}
+	return list
+}
+
 func unbacked(known map[string]string) []status.Unbacked {
 	list := make([]status.Unbacked, 0, len(known))
 	for name, why := range known {
@@ -154,7 +165,11 @@ func whyNot(m gossip.Member, census gossip.Census) []string {
 	if len(m.HeldBack) > 0 {
 		add("holds back %s", strings.Join(m.HeldBack, ", "))
 	}
-	lacks := slices.DeleteFunc(slices.Clone(m.Lacks), func(name string) bool { return slices.Contains(m.HeldBack, name) })
+	for _, o := range otherLayouts(m) {
+		add("has another layout of map %s (%s)", o.Map, o.Layout)
+	}
+	isExplained := func(name string) bool { return slices.Contains(m.HeldBack, name) || m.OtherLayouts[name] != "" }
+	lacks := slices.DeleteFunc(slices.Clone(m.Lacks), isExplained)
 	if len(lacks) > 0 {
 		add("lacks %s", strings.Join(lacks, ", "))
 	}

@@ -243,5 +243,9 @@ func TestLayoutAlone(t *testing.T) {
 		if said := a.MapStatus(t).Layouts; !strings.HasPrefix(said, "2 hosts have the layout (") && !strings.HasPrefix(said, "1 host has the layout (") {
 			t.Errorf("a says %q", said)
 		}
+		other := a.Members()[2]
+		if !other.HasOtherLayout("flows") || len(other.WhyNot) != 1 || !strings.HasPrefix(other.WhyNot[0], "has another layout of map flows (hash, ") {
+			t.Errorf("a says that the other %q, with the layouts %q", other.WhyNot, other.OtherLayouts)
+		}
 	})
 }
