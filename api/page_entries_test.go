@@ -7,7 +7,6 @@ import (
 	"encoding/binary"
 	"log/slog"
 	"net/http"
-	"net/netip"
 	"testing"
 	"time"
 
@@ -41,26 +40,7 @@ func flowsNode(t *testing.T, entries int) *node.Node {
 			t.Fatal(err)
 		}
 	}
-	const addr = "10.0.0.1:7946"
-	transport, err := simnet.New(1, simnet.Link{}).Listen(addr)
-	if err != nil {
-		t.Fatal(err)
-	}
-	config := node.DefaultConfig()
-	config.Node, config.Bind, config.Kernel, config.Transport = "lb-1", netip.MustParseAddrPort(addr), host, transport
-	config.Maps, config.Logger = []node.MapConfig{{Name: "flows", Target: "/sys/fs/bpf/flows"}}, slog.New(slog.DiscardHandler)
-	n, err := node.New(config)
-	if err != nil {
-		t.Fatal(err)
-	}
-	ended := make(chan error, 1)
-	go func() { ended <- n.Run(t.Context()) }()
-	t.Cleanup(func() {
-		if err := <-ended; err != nil {
-			t.Error(err)
-		}
-		host.Close()
-	})
+	n, _ := runNode(t, simnet.New(1, simnet.Link{}), 1, host, node.MapConfig{Name: "flows", Target: "/sys/fs/bpf/flows"})
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	for ; ctx.Err() == nil; time.Sleep(100 * time.Millisecond) {

@@ -58,3 +58,25 @@ func TestPageOfDeadMember(t *testing.T) {
 		t.Errorf("the page has other words for down: %q", other)
 	}
 }
+
+// TestPageOfLongNames: no table cuts a name, because names may differ only at their end.
+func TestPageOfLongNames(t *testing.T) {
+	const prefix = "gke-production-europe-west4-default-pool-8f3a2c1d-"
+	a := wellFake()
+	for i := range a.status.Members {
+		a.status.Members[i].Node = prefix + a.status.Members[i].Node
+		a.views[i].Node = prefix + a.views[i].Node
+		a.views[i].Members[0].Node = prefix + a.views[i].Members[0].Node
+	}
+	origin, _ := serveFake(t, a, "127.0.0.1:0")
+	browser := chromium(t)
+	for _, s := range []screen{screens()[0], phone()} {
+		p := openTab(t, browser, s, origin)
+		p.says("#matrix", "= equal")
+		if cut := eval[[]string](p, `[...document.querySelectorAll('th')].filter(e => e.scrollWidth > e.clientWidth).map(e => e.textContent)`); len(cut) > 0 {
+			t.Errorf("%s: these names are cut: %q", s.name, cut)
+		}
+		p.fits()
+		p.shoot("long-names")
+	}
+}

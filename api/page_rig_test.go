@@ -5,6 +5,7 @@ package api
 import (
 	"cmp"
 	"context"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"net"
@@ -33,6 +34,9 @@ import (
 
 // screenshotsVariable names a directory for screenshots.
 const screenshotsVariable = "MAPGOSSIP_SCREENSHOTS"
+
+// echoed begins the hex by which an agentFake names a key. The rest is the text of the first request.
+const echoed = "0xffff"
 
 // agentFake answers the requests of the page as an agent does. Its clock advances with
 // each status.
@@ -91,12 +95,16 @@ func (a *agentFake) handler() http.Handler {
 	})
 	mux.HandleFunc("/v1/maps/{map}/entries/{key}/members", func(w http.ResponseWriter, r *http.Request) {
 		a.noteAsked(nil)
-		held, ok := a.held[r.PathValue("map")+"/"+r.PathValue("key")]
+		key := r.PathValue("key")
+		if text, err := hex.DecodeString(strings.TrimPrefix(key, echoed)); err == nil && strings.HasPrefix(key, echoed) {
+			key = string(text)
+		}
+		held, ok := a.held[r.PathValue("map")+"/"+key]
 		if !ok {
 			answer(w, http.StatusBadRequest, Error{fmt.Sprintf("parse key %q: the fields are saddr, daddr", r.PathValue("key"))})
 			return
 		}
-		answer(w, http.StatusOK, Copies{r.PathValue("key"), held})
+		answer(w, http.StatusOK, Copies{strings.TrimPrefix(echoed, "0x") + hex.EncodeToString([]byte(key)), held})
 	})
 	mux.HandleFunc("/v1/maps/{map}/watch", func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "text/event-stream")
@@ -154,11 +162,17 @@ func (a *agentFake) metrics() string {
 // serveFake listens on addr until stop is called, which cuts all connections.
 func serveFake(t *testing.T, a *agentFake, addr string) (origin string, stop func()) {
 	t.Helper()
+	return serveHandler(t, a.handler(), addr)
+}
+
+// serveHandler is serveFake for any handler.
+func serveHandler(t *testing.T, h http.Handler, addr string) (origin string, stop func()) {
+	t.Helper()
 	l, err := net.Listen("tcp", addr)
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &http.Server{Handler: a.handler(), ReadHeaderTimeout: headerTimeout}
+	s := &http.Server{Handler: h, ReadHeaderTimeout: headerTimeout}
 	done := make(chan struct{})
 	go func() {
 		defer close(done)

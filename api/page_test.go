@@ -142,7 +142,7 @@ func TestPageWell(t *testing.T) {
 // TestPageShowsFirstReadAsNotice: what a first read did is no fault, so no verdict box has it.
 func TestPageShowsFirstReadAsNotice(t *testing.T) {
 	a := sickFake()
-	a.status.Maps[0].FirstRead = &node.FirstRead{At: fake.Now(), Replaced: 3}
+	a.known = status.Findings{finding.FirstRead("flows", node.FirstRead{At: fake.Now(), Replaced: 3})}
 	origin, _ := serveFake(t, a, "127.0.0.1:0")
 	p := openTab(t, chromium(t), screens()[0], origin+"/?every=0.2")
 	p.says("#notices li", "replaced 3 of this host's values")
@@ -460,5 +460,20 @@ func TestPageOfFiveThousand(t *testing.T) {
 	p.says("#story-verdict", "lb-1 has nothing.")
 	p.says("#story th", "3330 more")
 	p.rows("#story tbody tr", 9)
+	p.says("#story-age", "Asked at 12:00:")
+	p.says("#story-age", "Press the button to ask again.")
 	p.quiet(origin)
+}
+
+// TestPageInHiddenTab: a tab that asks nothing does not keep a verdict in its title.
+func TestPageInHiddenTab(t *testing.T) {
+	origin, _ := serveFake(t, wellFake(), "127.0.0.1:0")
+	p := openTab(t, chromium(t), screens()[0], origin+"/?every=0.2")
+	const hide = `(Object.defineProperty(document, 'hidden', {value: %t, configurable: true}), document.dispatchEvent(new Event('visibilitychange')))`
+	p.until(`document.title.startsWith('✓')`)
+	eval[bool](p, fmt.Sprintf(hide, true))
+	p.until(`document.title === '? mapgossip'`)
+	p.says("#headline", "Last known: ")
+	eval[bool](p, fmt.Sprintf(hide, false))
+	p.until(`document.title.startsWith('✓') && !document.body.classList.contains('stale')`)
 }

@@ -16,6 +16,9 @@ export async function ask(path, signal = AbortSignal.timeout(patience)) {
   return answer;
 }
 
+// isPassing reports whether the same request may succeed later: the agent is away or busy, or has not opened the map yet.
+export const isPassing = error => ![400, 403].includes(error.status);
+
 export const mapPath = map => `/v1/maps/${encodeURIComponent(map)}`;
 
 // refusal explains why a request for keys and values failed.

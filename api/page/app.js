@@ -2,7 +2,8 @@
 // ?every=SECONDS sets the period (2). The other members are asked every 5 seconds, but only a few of a
 // large cluster (roster.js).
 
-import {ask, mapPath, refusal} from './agent.js';
+import {ask} from './agent.js';
+import {Copies} from './copies.js';
 import {Entries} from './entries.js';
 import {isLarge, memberGroups} from './groups.js';
 import {Live} from './live.js';
@@ -11,30 +12,31 @@ import {showMember} from './member.js';
 import {lagBuckets} from './metrics.js';
 import {Rates} from './rates.js';
 import {compared, expand, find, overviewPath, viewsPath} from './roster.js';
-import {current, link, viewOf} from './route.js';
-import {say, show as showStory} from './story.js';
+import {current, link, notePlace, returnToPlace, viewOf} from './route.js';
 import {explainColumns, showMaps, showMembers} from './tables.js';
 import {byID, clock, list, rounded, setLink, thousands, write} from './text.js';
 import {notices, verdict} from './verdict.js';
 import {byName, sayDown, showZones} from './zones.js';
 
 const every = Math.min(Math.max(Number(new URLSearchParams(location.search).get('every')) || 2, 0.2), 60) * 1000;
+const membersEvery = Math.min(5000, every * 2.5);
 
 let skew = 0;         // of the agent's clock to the browser's, ms
 let answered = 0;     // when the last status came, by the browser's clock
 let silentSince = 0;  // when the latest series of failures began
 let status = null;    // the last one
 let headline = '';    // of that status
-let views = {at: -Infinity}; // {path, members, at}: the members' last answers, and when they came
+let views = {at: 0};         // {path, members, at}: the members' last answers, and when they came by the agent's clock
 let asking = false;          // for them
 let route = {};
-let copies = null;           // {request, answer} for the key of the route; null until the page has decided whom to ask
 let hurried = false;         // the next status is needed at once
 let wake = () => {};         // ends the pause before it
 const now = () => Date.now() + skew;
 const rates = new Rates();
 const live = new Live(now);
 const entries = new Entries(now);
+const copies = new Copies(now, membersEvery);
+const isStale = () => document.body.classList.contains('stale');
 
 async function look() {
   let latest;
@@ -63,6 +65,7 @@ async function look() {
   status.maps ??= [];
   rates.add(answered, status, metrics);
   showStatus();
+  entries.update(status);
   showView();
   lookAround();
 }
@@ -93,11 +96,11 @@ const wantedViews = () => viewsPath(status.members, route.member, found()?.shown
 // lookAround asks for the views of members. A silent one takes seconds; nothing else waits for it.
 async function lookAround() {
   const path = wantedViews();
-  if (asking || viewOf(route) === 'key' || path === views.path && performance.now() - views.at < Math.min(5000, every * 2.5)) return;
+  if (asking || viewOf(route) === 'key' || (path === views.path && Math.abs(now() - views.at) < membersEvery)) return;
   asking = true;
   const answer = await ask(path).then(a => a.json()).catch(() => null);
   asking = false;
-  views = {path, members: answer?.members ?? [], at: performance.now()};
+  views = {path, members: answer?.members ?? [], at: now()};
   showView();
 }
 
@@ -124,14 +127,9 @@ function showStatus() {
 function showView() {
   if (!status) return;
   const view = viewOf(route), map = view === 'map' ? route.map : '', {members} = status;
-  if (!silentSince) document.title = `${status.in_sync ? '✓' : '✗'} ${[route.member || route.map, status.node, 'mapgossip'].filter(Boolean).join(' · ')}`;
-  if (view === 'member') return showMember(route.member, status, views.path === wantedViews() ? views.members : null, now());
-  if (view === 'key') {
-    const hasRoles = status.maps.find(m => m.name === route.map)?.role;
-    if (!copies) openKey(!isLarge(members));
-    else if (copies.answer) showStory(copies.answer, now(), members, Boolean(hasRoles));
-    return;
-  }
+  if (!isStale()) document.title = `${status.in_sync ? '✓' : '✗'} ${[route.member || route.map, status.node, 'mapgossip'].filter(Boolean).join(' · ')}`;
+  if (view === 'member') return showMember(route.member, status, views.path === wantedViews() ? views : null, now());
+  if (view === 'key') return copies.draw(status, showView);
   showMaps(status.maps.filter(m => !map || m.name === map), members, now());
   const matches = found(), zoned = members.some(m => m.zone);
   byID('find-form').hidden = !isLarge(members) && !matches;
@@ -144,7 +142,7 @@ function showView() {
     showZones(members, !isLarge(members));
     showMembers(matches ? [{shown: matches.shown, omitted: 0}] : memberGroups(members, byID('all').checked), zoned, now());
   }
-  showMatrix(views.members ?? [], map, members, isLarge(members) ? new Set(compared(members, matches?.shown)) : null, now());
+  showMatrix(views, map, members, isLarge(members) ? new Set(compared(members, matches?.shown)) : null, now());
   rates.show(map, Date.now());
 }
 
@@ -163,15 +161,16 @@ function navigate() {
   write(byID('trail-here'), {member: `member ${route.member}`, map: `map ${route.map}`, key: 'one key', cluster: ''}[view]);
   write(byID('maps-title'), view === 'map' ? `Map ${route.map}` : 'Maps');
   live.choose(view === 'map' ? route.map : '');
-  if (view === 'map') entries.open(route);
-  else entries.close();
-  copies?.request.abort();
-  copies = null;
+  entries.close();
+  copies.close();
+  if (view === 'map') entries.open(route).then(shown => shown && returnToPlace());
+  if (view === 'key') copies.open(route);
   hurry();
   if (subject(route) !== subject(before) && status) { // The link that had the focus is hidden now.
     byID('trail').focus();
     scrollTo(0, 0);
   }
+  returnToPlace();
 }
 
 // away says that the page shows something old.
@@ -180,36 +179,21 @@ function away(error) {
   const old = answered ? ` What you see below is of ${clock(answered + skew, now())}.` : '';
   byID('away').hidden = false;
   write(byID('away'), `The agent has not answered since ${clock(silentSince + skew, now())}: ${error.message}.${old} Is it running, and at this address? The page keeps trying.`);
-  document.title = '? mapgossip';
-  document.body.classList.add('stale');
-  byID('verdict').className = 'verdict waiting'; // an old verdict must not look like a current one
-  write(byID('headline'), answered ? `Last known: ${headline}` : 'Nothing known: the agent does not answer');
+  markStale();
 }
 
-// openKey shows the key of the route. With askAll, it asks all members for the key, which takes as long as
-// the cluster is large.
-async function openKey(askAll) {
-  copies?.request.abort();
-  const opened = copies = {request: new AbortController()}, {signal} = opened.request;
-  byID('key').value = route.key;
-  write(byID('story-title'), `Key ${route.key}`);
-  if (!askAll) return say(`The cluster has ${thousands(status.members.length)} members, so the page asks them only when you press the button.`);
-  say('Asking all members …');
-  try {
-    opened.answer = await (await ask(`${mapPath(route.map)}/entries/${encodeURIComponent(route.key)}/members`, signal)).json();
-  } catch (error) {
-    if (!signal.aborted) say(refusal(error));
-  }
-  showView();
+// markStale keeps an old verdict from looking like a current one, also in the title of the tab.
+function markStale() {
+  document.title = '? mapgossip';
+  document.body.classList.add('stale');
+  byID('verdict').className = 'verdict waiting';
+  write(byID('headline'), answered ? `Last known: ${headline}` : 'Nothing known: the agent does not answer');
 }
 
 byID('story-form').addEventListener('submit', event => {
   event.preventDefault();
-  const key = byID('key').value.trim();
-  if (!key) return;
-  if (key !== route.key) history.pushState(null, '', link({...route, key}));
+  copies.submit(showView);
   route = current();
-  openKey(true);
 });
 byID('find').addEventListener('input', hurry);
 byID('find-form').addEventListener('submit', event => {
@@ -222,6 +206,7 @@ byID('skip').addEventListener('click', event => { // The fragment belongs to the
   event.preventDefault();
   byID('verdict').focus();
 });
+addEventListener('click', notePlace);
 addEventListener('hashchange', navigate);
 
 // keepLooking pauses while the page is hidden. It sends a request only after the
@@ -231,10 +216,13 @@ async function keepLooking() {
     hurried = false;
     await look().catch(fault);
     if (!hurried) await new Promise(done => setTimeout(wake = done, every));
-    if (document.hidden) await new Promise(done => document.addEventListener('visibilitychange', done, {once: true}));
+    if (!document.hidden) continue;
+    markStale();
+    await new Promise(done => document.addEventListener('visibilitychange', done, {once: true}));
   }
 }
 
+history.scrollRestoration = 'manual'; // The browser would scroll before the view has changed.
 explainColumns();
 navigate();
 keepLooking();

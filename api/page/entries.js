@@ -1,16 +1,19 @@
 // The entries of a map. The agent searches and sorts them, and sends one page. A search reads
-// the whole map, so the page repeats it only when somebody asks.
+// the whole map, so the page repeats it only when somebody asks, or to recover.
 
-import {ask, mapPath, refusal} from './agent.js';
+import {ask, isPassing, mapPath, refusal} from './agent.js';
 import {keyOf, link, memberCell, query} from './route.js';
-import {ago, byID, clock, expiry, fill, keyText, thousands, valueText, write} from './text.js';
+import {ago, byID, dated, expiry, fill, keyText, thousands, valueText, write} from './text.js';
 
 export class Entries {
   #now;
   #route = {};
   #page = null;    // the answer to #route; null until it has come
-  #request = null; // aborts the search in progress
-  #typesOf = '';   // the map that the hint describes
+  #request = null; // aborts the search in progress; null while the list is not open
+  #failed = false; // The last search has failed, and the next one may succeed.
+  #readAt = 0;     // when #page came, by the agent's clock
+  #digest = null;  // the map's digest in the last status before that search; null until the next status
+  #status = null;  // the last one
 
   // now returns the agent's time in ms.
   constructor(now) {
@@ -21,25 +24,49 @@ export class Entries {
 
   #submit() {
     const to = link({map: this.#route.map, q: byID('q').value.trim(), writer: byID('writer').value, tombstones: byID('tombstones').checked && '1'});
-    if (to === link(this.#route)) this.open(this.#route);
+    if (to === link(this.#route)) this.#read();
     else location.hash = to;
   }
 
   // close ends a search, so that the agent stops reading.
   close() {
     this.#request?.abort();
+    this.#request = null;
   }
 
-  // open shows the page that a route names.
-  async open(route) {
-    this.close();
-    const {map, q = '', writer = '', tombstones, after, before} = route, request = this.#request = new AbortController();
-    if (map !== this.#route.map) this.#take(null);
+  // open shows the page that a route names. It resolves to false if close has ended the search.
+  open(route) {
+    const {map, q = '', writer = '', tombstones} = route;
+    if (map !== this.#route.map) {
+      this.#take(null);
+      write(byID('fields'), '');
+    }
     this.#route = route;
     byID('q').value = q;
     this.offerWriters([writer]);
     byID('writer').value = writer;
     byID('tombstones').checked = Boolean(tombstones);
+    return this.#read();
+  }
+
+  // update takes a new status. An open list is read again after a failure, and when the agent has restarted or become ready.
+  update(status) {
+    const before = this.#status ?? status;
+    this.#status = status;
+    this.#digest ??= this.#currentDigest();
+    const isOtherAgent = status.started !== before.started || status.ready !== before.ready;
+    if (this.#request && (this.#failed || isOtherAgent)) this.#read();
+  }
+
+  #currentDigest() {
+    return this.#status?.maps.find(m => m.name === this.#route.map)?.digest;
+  }
+
+  async #read() {
+    this.close();
+    const {map, q, writer, tombstones, after, before} = this.#route, request = this.#request = new AbortController();
+    this.#failed = false;
+    this.#digest = this.#currentDigest();
     byID('entries').setAttribute('aria-busy', 'true');
     this.#say('Searching …');
     this.#describe(map);
@@ -51,12 +78,18 @@ export class Entries {
     } catch (error) {
       failure = error;
     }
-    if (request.signal.aborted) return;
+    if (request.signal.aborted) return false;
     byID('entries').removeAttribute('aria-busy');
+    this.#readAt = this.#now();
     this.#take(page);
-    if (!page) return this.#say(refusal(failure), true);
-    const found = `${summary(page, q || writer)} Read at ${clock(this.#now(), this.#now())}.`;
-    this.#say(unfilled ? `${found} But ${unfilled}.` : found, Boolean(unfilled));
+    if (page) {
+      const found = summary(page, q || writer);
+      this.#say(unfilled ? `${found} But ${unfilled}.` : found, Boolean(unfilled));
+    } else {
+      this.#failed = isPassing(failure);
+      this.#say(refusal(failure), true);
+    }
+    return true;
   }
 
   #say(text, failed = false) {
@@ -84,7 +117,9 @@ export class Entries {
 
   // draw shows the page with the ages of now.
   draw() {
-    const now = this.#now();
+    const now = this.#now(), changed = this.#digest !== this.#currentDigest();
+    write(byID('found-age'), this.#page ? `Read at ${dated(this.#readAt, now)}${changed ? ': may be outdated' : ''}.` : '');
+    byID('found-age').className = changed ? 'note worry' : 'note';
     fill(byID('entries').tBodies[0], (this.#page?.entries ?? []).map(e => [
       {text: keyText(e), tone: 'mono', href: link({...this.#route, key: keyOf(e)})},
       e.deleted ? {text: 'deleted', tone: 'note'} : {text: valueText(e), tone: 'mono', title: e.value},
@@ -105,13 +140,8 @@ export class Entries {
 
   // describe says what can be searched for in a map.
   async #describe(map) {
-    if (map === this.#typesOf) return;
-    this.#typesOf = map;
-    write(byID('fields'), '');
     const m = await ask(mapPath(map)).then(a => a.json()).catch(() => null);
-    if (map !== this.#typesOf) return;
-    if (m) write(byID('fields'), hint(m));
-    else this.#typesOf = '';
+    if (m && map === this.#route.map) write(byID('fields'), hint(m));
   }
 }
 

@@ -14,7 +14,7 @@ export function some(names) {
 export const named = (names, members) => isLarge(members) ? some(names) : names.join(', ');
 
 // likeness mirrors Likeness of internal/finding.
-const likeness = m => JSON.stringify([m.self, m.state, m.absent, m.why_not.length, m.differ, m.lacks, m.alone, m.without, m.unbacked, m.unproven,
+const likeness = m => JSON.stringify([m.self, m.state, m.absent, m.why_not.length, m.differ, m.lacks, m.other_layouts, m.alone, m.without, m.unbacked, m.unproven,
   m.missing?.map(lost => [lost.map, lost.waiting > 0, lost.evicted > 0, lost.unresolved > 0])]);
 
 // laggards returns a line for each member that is not in sync, or in a large cluster for each group of like members.

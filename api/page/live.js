@@ -1,16 +1,19 @@
 // The changes of a map, as the agent reports them.
 
-import {ask, mapPath, refusal} from './agent.js';
+import {ask, isPassing, mapPath, refusal} from './agent.js';
 import {keyOf, link} from './route.js';
-import {byID, clock, fill, keyText, rounded, valueText, write} from './text.js';
+import {byID, clock, count, fill, keyText, rounded, valueText, write} from './text.js';
 
 const shown = 100;   // rows
 const drawEvery = 250; // ms: a storm of changes must not stop the page
+const retryAfter = 3000; // ms, as an EventSource waits
 
 export class Live {
   #source = null;
   #map = null;
-  #rows = [];  // newest first
+  #state = ''; // begins the note
+  #rows = [];  // changes, and gaps {gapFrom, gapTo} in which no stream was open; newest first
+  #gaps = 0;
   #count = 0;
   #lost = 0;
   #timer = 0;
@@ -33,25 +36,51 @@ export class Live {
 
   #start() {
     this.#rows = [];
-    this.#count = this.#lost = 0;
-    this.#source = new EventSource(`${mapPath(this.#map)}/watch`);
-    this.#source.addEventListener('open', () => this.#note('following'));
-    this.#source.addEventListener('change', event => this.#take(JSON.parse(event.data)));
-    this.#source.addEventListener('error', () => {
-      if (this.#source?.readyState === EventSource.CLOSED) this.#refused();
-      else this.#note('the agent went away; trying again');
-    });
+    this.#count = this.#lost = this.#gaps = 0;
+    this.#draw();
+    this.#connect();
     this.#press('Stop', true);
     this.#note('connecting');
   }
 
+  #connect() {
+    const source = this.#source = new EventSource(`${mapPath(this.#map)}/watch`);
+    source.addEventListener('open', () => {
+      if (this.#rows[0]?.gapFrom) this.#rows[0].gapTo = this.#now();
+      this.#note('following');
+      this.#draw();
+    });
+    source.addEventListener('change', event => this.#take(JSON.parse(event.data)));
+    source.addEventListener('error', () => {
+      if (this.#state === 'following') this.#beginGap();
+      this.#note('the agent went away; trying again');
+      if (source.readyState === EventSource.CLOSED) this.#refused(source);
+    });
+  }
+
+  // beginGap marks the end of a stream: the agent does not repeat the changes that it makes until the next one.
+  #beginGap() {
+    if (this.#rows[0]?.gapFrom) {
+      this.#rows[0].gapTo = 0;
+    } else {
+      this.#rows.unshift({gapFrom: this.#now()});
+      this.#gaps++;
+    }
+    this.#draw();
+  }
+
   // An EventSource hides the answer that refused it, so refused asks once more to learn the cause and the remedy.
-  async #refused() {
-    const source = this.#source;
-    const why = await ask(source.url).then(answer => answer.body.cancel(), refusal);
+  // An EventSource also gives up at a refusal that passes, such as that of a proxy or of an agent that is starting.
+  async #refused(source) {
+    const error = await ask(source.url).then(answer => answer.body.cancel(), error => error);
     if (source !== this.#source) return;
-    this.#stop('');
-    write(byID('live-note'), why ?? 'the agent refused; try again');
+    if (error && !isPassing(error)) {
+      this.#stop('');
+      write(byID('live-note'), refusal(error));
+      return;
+    }
+    if (error) this.#note(`${error.message}; trying again`);
+    setTimeout(() => source === this.#source && this.#connect(), retryAfter);
   }
 
   #stop(why) {
@@ -66,9 +95,11 @@ export class Live {
     byID('follow').setAttribute('aria-pressed', String(on));
   }
 
-  #note(text) {
+  #note(state) {
+    this.#state = state;
+    const gaps = this.#gaps ? `, ${count(this.#gaps, 'gap')} in which changes may be missing` : '';
     const lost = this.#lost ? `, ${this.#lost} skipped because they came too fast` : '';
-    write(byID('live-note'), text && `${text}: ${this.#count} shown${lost}`);
+    write(byID('live-note'), state && `${state}: ${this.#count} shown${lost}${gaps}`);
   }
 
   #take(change) {
@@ -76,11 +107,11 @@ export class Live {
     this.#lost += change.lost;
     this.#rows.unshift(change);
     this.#rows.length = Math.min(this.#rows.length, shown);
-    this.#timer ||= setTimeout(() => { this.#timer = 0; this.#draw(); if (this.#source) this.#note('following'); }, drawEvery);
+    this.#timer ||= setTimeout(() => { this.#timer = 0; this.#draw(); if (this.#source) this.#note(this.#state); }, drawEvery);
   }
 
   #draw() {
-    fill(byID('live').tBodies[0], this.#rows.map(c => [
+    fill(byID('live').tBodies[0], this.#rows.map(c => c.gapFrom ? gapRow(c, this.#now()) : [
       clock(c.time, this.#now()),
       {text: keyText(c), tone: 'mono', href: link({map: this.#map, key: keyOf(c)})},
       {text: c.deleted ? 'deleted' : valueText(c), tone: 'mono'},
@@ -90,6 +121,11 @@ export class Live {
       {text: c.origin === 'remote' && !c.found && !c.deleted ? rounded(c.lag_ms) : '', tone: 'number'},
     ]));
   }
+}
+
+function gapRow({gapFrom, gapTo}, now) {
+  const text = `Gap: changes ${gapTo ? `until ${clock(gapTo, now)}` : 'since then'} are missing here, because the agent was away.`;
+  return [clock(gapFrom, now), {text, tone: 'long worry'}, '', '', '', ''];
 }
 
 // writer says who made a change. A process that an interrupt stopped did not make it.

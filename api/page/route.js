@@ -5,6 +5,8 @@
 //   #map=NAME          a map and its entries; q, writer, tombstones, after and before are those of /v1/maps/NAME/search
 //   #map=NAME&key=KEY  one key on each member
 
+import {keyText} from './text.js';
+
 // current returns the parameters of the view.
 export const current = () => Object.fromEntries(new URLSearchParams(location.hash.slice(1)));
 
@@ -19,5 +21,22 @@ export const link = route => '#' + query(route);
 
 export const memberCell = (node, text = node) => ({text, href: link({member: node})});
 
-// keyOf returns an entry's key for a link. Without 0x, the hex of a port could be taken for a decimal number.
-export const keyOf = entry => '0x' + entry.key;
+const address = /^(\d+(\.\d+){3}|[\da-f]*:[\da-f:.]+)(\/\d+)?$/;
+
+// keyOf returns an entry's key for a link: an address or a prefix as it is shown, and any other key in hex, because
+// its text may leave out bytes. Without 0x, the hex of a port could be taken for a decimal number.
+export const keyOf = entry => address.test(keyText(entry)) ? keyText(entry) : '0x' + entry.key;
+
+// notePlace stores in the browser's history from where a link leaves the view.
+export function notePlace(event) {
+  const a = event.target.closest('a[href^="#"]');
+  if (a) history.replaceState({y: scrollY, href: a.getAttribute('href')}, '');
+}
+
+// returnToPlace restores the position and the focus, if Back or Forward has led to this view.
+export function returnToPlace() {
+  if (!history.state) return;
+  const {y, href} = history.state;
+  [...document.links].find(a => a.getAttribute('href') === href && a.offsetParent)?.focus({preventScroll: true});
+  scrollTo(0, y);
+}

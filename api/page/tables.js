@@ -3,7 +3,7 @@
 import {some} from './groups.js';
 import {link, memberCell} from './route.js';
 import {ago, byID, define, fill, never, rounded, short, signed, thousands} from './text.js';
-import {isDown} from './zones.js';
+import {isDown, otherLayout} from './zones.js';
 
 // explainColumns repeats the titles of each table's columns below it, because a touch screen and a keyboard show no titles.
 export function explainColumns() {
@@ -52,7 +52,8 @@ function trouble(map, members) {
   const lists = items => items?.some(item => (item.map ?? item) === map.name);
   add(downWith(map, members), 'is down', 'are down');
   add(others.filter(m => m.state === 'suspect'), 'is slow to answer', 'are slow to answer');
-  add(others.filter(m => lists(m.lacks)), 'lacks the map', 'lack the map');
+  add(others.filter(m => otherLayout(m, map.name)), 'has another layout', 'have another layout');
+  add(others.filter(m => lists(m.lacks) && !otherLayout(m, map.name)), 'lacks the map', 'lack the map');
   add(others.filter(m => lists(m.differ)), 'differs', 'differ');
   add((map.error ? others : living).filter(m => lists(m.missing)), 'lacks entries', 'lack entries');
   add(living.filter(m => lists(m.alone)), 'is alone with the map', 'are alone with the map');
@@ -79,17 +80,20 @@ export function showMembers(groups, zoned, now) {
 const withRole = (name, m) => m.role ? `${name} (${m.role})` : name;
 export const stateCell = m => isDown(m) ? {text: 'down', tone: 'bad'} : {text: m.state, tone: states[m.state] ?? ''};
 
+// isMeasured reports whether a member's clock and round trip are current.
+export const isMeasured = m => !m.self && m.state === 'alive' && m.rtt_ms > 0;
+
 function memberRow(m, now) {
   if (m.self) return [memberCell(m.node, withRole(m.node, m)), stateCell(m), 'this one', '', '', '', m.addr, m.version, m.zone];
   if (m.brief) return [memberCell(m.node, withRole(m.node, m)), ...omittedRow(m, 1).slice(1, -1), m.zone];
-  const offset = Math.abs(m.clock_offset_ms) >= 500 ? 'number bad' : 'number';
+  const offset = Math.abs(m.clock_offset_ms) >= 500 ? 'number bad' : 'number', measured = isMeasured(m);
   return [
     memberCell(m.node, withRole(m.node, m)),
     stateCell(m),
     equality(m),
     {text: ago(m.last_sync, now), title: never(m.last_sync) ? '' : m.last_sync},
-    {text: m.rtt_ms > 0 ? signed(m.clock_offset_ms) : '', tone: offset},
-    {text: m.rtt_ms > 0 ? rounded(m.rtt_ms) : '', tone: 'number'},
+    {text: measured ? signed(m.clock_offset_ms) : '', tone: offset},
+    {text: measured ? rounded(m.rtt_ms) : '', tone: 'number'},
     m.addr,
     m.version,
     m.zone,

@@ -68,6 +68,9 @@ export function ago(time, now) {
   return ms < 1000 ? 'just now' : rounded(Math.floor(ms / 1000) * 1000) + ' ago';
 }
 
+// dated formats when an answer came, and its age. Both times are in ms.
+export const dated = (at, now) => `${clock(at, now)}, ${ago(new Date(at).toISOString(), now)}`;
+
 // rounded formats milliseconds as the commands do: 850µs, 1.2ms, 12ms, 3.4s, 12s, 2m5s, 3h2m, 4d3h.
 export function rounded(ms) {
   if (ms < 0) return '-' + rounded(-ms);

@@ -4,7 +4,7 @@
 
 import {laggards} from './groups.js';
 import {clock, count, never} from './text.js';
-import {isDown} from './zones.js';
+import {isDown, otherLayout} from './zones.js';
 
 // verdict returns {tone, headline, because, todo} of a status.
 export function verdict(s, now) {
@@ -50,8 +50,9 @@ export function remedies(s) {
 }
 
 // remediesFor returns those of the remedies that are about one member.
-export function remediesFor(s, node) {
-  const lines = s.findings.filter(f => f.member === node).flatMap(f => [f.evidence, f.remedy, `${f.evidence}: ${f.remedy}`]);
+export function remediesFor(s, member) {
+  const isAbout = f => f.member === member.node || (f.code === 'layout' && otherLayout(member, f.map));
+  const lines = s.findings.filter(isAbout).flatMap(f => [f.evidence, f.remedy, `${f.evidence}: ${f.remedy}`]);
   return remedies(s).filter(line => lines.includes(line));
 }
 

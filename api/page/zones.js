@@ -9,8 +9,11 @@ const signs = {alive: '✓', late: '!', down: '✗', left: '–'};
 // In a cluster of more than mostDrawn members, only those that need attention have a tile: up to mostPerZone in a zone.
 const mostDrawn = 512, mostPerZone = 64;
 
-// isDown reports whether a member has stopped answering, or was stopped and is expected back.
+// isDown reports whether a member has failed, or was this member's last partner and was stopped.
 export const isDown = m => m.absent || m.state === 'dead';
+
+// otherLayout describes a member's layout of a map if that differs from the layout on this page's member, or returns ''.
+export const otherLayout = (m, map) => m?.other_layouts?.find(o => o.map === map)?.layout ?? '';
 
 // sayDown changes the sentences of a status, so that the page has one word for a member that is down.
 // The agent's own sentences stay, because scripts read them.

@@ -1,0 +1,90 @@
+// Asks all members for one key, and says how old their answer is. story.js shows the answer.
+
+import {ask, isPassing, mapPath, refusal} from './agent.js';
+import {isLarge} from './groups.js';
+import {link} from './route.js';
+import {say, show} from './story.js';
+import {byID, dated, keyText, thousands, write} from './text.js';
+
+export class Copies {
+  #now;
+  #period;
+  #route = {};
+  #name = '';      // the key as the page shows it
+  #path = '';      // of the next request
+  #request = null; // aborts the request in progress
+  #last = null;    // {at, answer} or {at, failure}
+
+  // now returns the agent's time in ms. In a small cluster, the page asks again after period ms.
+  constructor(now, period) {
+    this.#now = now;
+    this.#period = period;
+  }
+
+  // close ends a request.
+  close() {
+    this.#request?.abort();
+    this.#request = null;
+  }
+
+  // open changes to the key that a route names.
+  open(route) {
+    this.close();
+    this.#route = route;
+    this.#path = this.#pathOf(route.key);
+    this.#last = null;
+    this.#rename(route.key);
+    byID('key').value = route.key;
+    say('Asking all members …');
+    write(byID('story-age'), '');
+  }
+
+  // submit asks for the key in the form, in a cluster of any size. It calls done after the answer.
+  submit(done) {
+    const typed = byID('key').value.trim();
+    if (!typed) return;
+    const route = typed === this.#name ? this.#route : {...this.#route, key: typed};
+    if (route.key !== this.#route.key) history.pushState(null, '', link(route));
+    this.open(route);
+    this.#ask().then(done);
+  }
+
+  // draw shows the last answer. In a small cluster, it also asks again when that answer is due, and calls done afterwards.
+  draw(status, done) {
+    const {members} = status, large = isLarge(members), last = this.#last, now = this.#now();
+    const repeats = !large && (!last?.failure || isPassing(last.failure));
+    const isDue = !last || Math.abs(now - last.at) >= this.#period;
+    if (repeats && isDue && !this.#request) this.#ask().then(done);
+    if (!last) {
+      if (!this.#request) say(`The cluster has ${thousands(members.length)} members, so the page asks them only when you press the button.`);
+      return;
+    }
+    write(byID('story-age'), `Asked at ${dated(last.at, now)}.${repeats ? '' : ' Press the button to ask again.'}`);
+    if (last.failure) say(refusal(last.failure));
+    else show(last.answer, now, members, status.maps.find(m => m.name === this.#route.map));
+  }
+
+  async #ask() {
+    const {signal} = this.#request = new AbortController();
+    const result = await ask(this.#path, signal).then(a => a.json()).then(answer => ({answer}), failure => ({failure}));
+    if (signal.aborted) return;
+    this.#request = null;
+    this.#last = {at: this.#now(), ...result};
+    if (result.failure) return;
+    // A text that leaves out fields takes a read of the whole map, and finds no deleted key.
+    this.#path = this.#pathOf(`0x${result.answer.key}`);
+    const entry = result.answer.members.find(h => h.entry)?.entry;
+    if (entry) this.#rename(keyText(entry));
+  }
+
+  #pathOf(key) {
+    return `${mapPath(this.#route.map)}/entries/${encodeURIComponent(key)}/members`;
+  }
+
+  // rename changes the key's name in the title, and in the form unless somebody has typed there.
+  #rename(name) {
+    if (name !== this.#name && byID('key').value === this.#name) byID('key').value = name;
+    this.#name = name;
+    write(byID('story-title'), `Key ${name}`);
+  }
+}
