@@ -49,6 +49,25 @@ func (au *auditor) Subscribe(on *feature.Hooks) {
 		return nil
 	})
 	on.Reloaded.Add(au.repeat)
+	on.Rebound.Add(au.forgetUnused)
+}
+
+// forgetUnused withdraws the finding that no program uses a map, because it was about the previous
+// kernel map. An audit that is running then begins anew.
+func (au *auditor) forgetUnused(m *feature.Map) {
+	for was := au.unshared.Load(); was != nil; was = au.unshared.Load() {
+		rest := withoutUnused(*was, []string{m.Name})
+		if au.unshared.CompareAndSwap(was, &rest) {
+			return
+		}
+	}
+}
+
+// withoutUnused returns the findings except those that no program uses one of the named maps.
+func withoutUnused(findings status.Findings, mapNames []string) status.Findings {
+	return findings.Where(func(f status.Finding) bool {
+		return f.Code != status.CodeUnusedMap || !slices.Contains(mapNames, f.Map)
+	})
 }
 
 // repeat audits again in the background, because a reload or a new program may end the findings, or
@@ -109,9 +128,15 @@ func (au *auditor) auditUnshared(ctx context.Context) {
 	for {
 		var setup audit.Setup
 		var was *status.Findings
+		var replaced []string // The programs of these maps have moved on to their successors.
 		err := au.loop.Call(ctx, func() {
 			setup = au.setup()
 			was = au.unshared.Load()
+			for b := range au.maps.withKernel() {
+				if b.Replaced {
+					replaced = append(replaced, b.Name)
+				}
+			}
 		})
 		if err != nil {
 			return
@@ -119,6 +144,7 @@ func (au *auditor) auditUnshared(ctx context.Context) {
 		r, _ := audit.Run(ctx, setup)
 		// proofs reports unreadable programs.
 		unshared := append(r.Findings, setup.ConfigFindings()...).Where(func(f status.Finding) bool { return f.Code != finding.CodeUnreadable })
+		unshared = withoutUnused(unshared, replaced)
 		if au.unshared.CompareAndSwap(was, &unshared) { // If the swap fails, Reload may have changed the configuration.
 			return
 		}

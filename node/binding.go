@@ -77,6 +77,7 @@ type binding struct {
 	counted []string
 	counts  *counts // nil: the map has no count fields
 
+	lastRead lastReadStage
 	capture  capture
 	scan     *detect.Map // scan is nil for the second store that holds a map's counters, which has no kernel map.
 	survey   hostmap.Survey
@@ -158,6 +159,12 @@ func (b *binding) setGone(err error) {
 	if err == nil || errors.Is(err, mapwatch.ErrGone) {
 		b.gone = err
 	}
+}
+
+// isDetached reports whether the target leads to no map, while the agent still replicates the kernel
+// map that it has opened there.
+func (b *binding) isDetached() bool {
+	return b.Kernel != nil && !b.Replaced && errors.Is(b.gone, hostmap.ErrVacant)
 }
 
 // localReason says why this member's writes to the kernel map can overwrite a program's concurrent change of local fields, which

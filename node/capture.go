@@ -396,6 +396,7 @@ func (cp *capturer) finishRewatch(ctx context.Context, w mapwatch.Watch, maps, b
 func (b *binding) release(why error, until int64) {
 	b.gone = errors.Join(why, b.Kernel.Close())
 	b.Kernel, b.Stage, b.retryAt = nil, feature.Waiting, until
+	b.lastRead = lastReadNone
 	b.State.Unbind()
 	b.scan.RefuseRequest(b.gone)
 }

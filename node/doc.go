@@ -189,8 +189,8 @@
 // HAZARD: programs write to a new kernel map in the second or so before the Node binds it.
 // These writes count as the loader's and lose to what the cluster knows of the key.
 //
-// HAZARD: programs go on changing the old kernel map in that time. Writes that were not
-// captured are lost, and keys that were deleted there by then are deleted on all members.
+// HAZARD: programs go on changing the old kernel map after its last read (last_read.go), and these
+// changes are lost. Deletes that the Node has seen before it notices the new map reach all members.
 //
 // HAZARD: a member comes back after the others had given it up. It can bring back keys that
 // it wrote in the last half minute before it was lost and that others have deleted since,

@@ -77,6 +77,9 @@ func (h *health) survey(_ context.Context, m *feature.Map, now int64) {
 
 // fault returns why the agent cannot serve a map as it is configured, or nil.
 func (h *health) fault(b *binding) error {
+	if b.isDetached() {
+		return fmt.Errorf("%w; the agent still replicates the kernel map that was there", b.gone)
+	}
 	if err := cmp.Or(b.gone, b.refusal); err != nil {
 		return err
 	}

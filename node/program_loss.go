@@ -45,10 +45,10 @@ func (tb *table) hadProgram(b *binding) bool {
 	return used && b.Kernel != nil && was.ID == writtenID(b)
 }
 
-// isLost reports whether b has lost its program. A map that is stale or has left its target has a
-// finding of its own.
+// isLost reports whether b has lost its program. A map that is stale, is replaced or has left its
+// target has a finding of its own.
 func (pl *programLoss) isLost(b *binding) bool {
-	hasOtherFinding := b.gone != nil || b.staleBy != 0
+	hasOtherFinding := b.gone != nil || b.Replaced || b.staleBy != 0
 	return pl.hasListing() && pl.maps.hadProgram(b) && !pl.inUse[writtenID(b)] && !hasOtherFinding
 }
 

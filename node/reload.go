@@ -310,15 +310,18 @@ func (bd *binder) reopen(ctx context.Context, b *binding) {
 // this one knows of it.
 func (bd *binder) drop(ctx context.Context, b *binding, why error) {
 	readable := b.Stage == feature.Live
+	wasRead := b.next != nil && b.lastRead == lastReadDone // Another read would delete what a loader has emptied.
 	b.Stage, b.gone = feature.Leaving, why
 	bd.reportLacking()
 	bd.log.Info("map is no longer replicated here", "map", b.Name, "why", why)
 	ctx = context.WithoutCancel(ctx) // of Reload's caller; the end of the loop ends all that follows
 	bd.loop.Go(func() {
-		if readable {
+		if readable && !wasRead {
 			if err := bd.scanner.Flush(ctx, func(o *feature.Map) bool { return o == &b.Map }); err != nil && !errors.Is(err, ErrStopped) {
 				bd.log.Warn("the last changes of a map may be lost", "map", b.Name, "error", err)
 			}
+		}
+		if readable {
 			_ = bd.loop.Call(ctx, func() {
 				b.State.Conns.LastLookups.Hurry()
 				bd.promiseNow(b)

@@ -45,6 +45,13 @@ func (r *reading) beginCounting(kind feature.CountingScan, budgeted bool) *count
 	return c
 }
 
+// allowReplaced lets the counting go on although a loader has replaced the kernel map.
+func (c *counting) allowReplaced() {
+	if c != nil {
+		c.visit.OfReplaced = true
+	}
+}
+
 // collectIn makes a read collect the elements whose turn it is.
 func (c *counting) collectIn(counted *hostmap.Counted) {
 	if c != nil {

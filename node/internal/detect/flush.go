@@ -17,7 +17,7 @@ const recordsTimeout = 3 * time.Second
 // Flush blocks until the stores of the selected maps have every change that programs have made so
 // far. It scans those maps at full speed, even if another scan is running.
 func (sc *Scanner) Flush(ctx context.Context, selected func(*feature.Map) bool) error {
-	return sc.flush(ctx, selected, func(*Map) bool { return true })
+	return sc.flush(ctx, selected, scanFinal, func(*Map) bool { return true })
 }
 
 // CatchUp is Flush without the changes in place, for a caller that cannot wait for a scan. It scans
@@ -26,7 +26,7 @@ func (sc *Scanner) Flush(ctx context.Context, selected func(*feature.Map) bool) 
 func (sc *Scanner) CatchUp(ctx context.Context, selected func(*feature.Map) bool) error {
 	ctx, cancel := context.WithTimeout(ctx, recordsTimeout)
 	defer cancel()
-	return sc.flush(ctx, selected, func(m *Map) bool {
+	return sc.flush(ctx, selected, scanFinal, func(m *Map) bool {
 		mode := sc.Capture.Mode(m.Map)
 		hooked := mode == mapwatch.ModeFexit || mode == mapwatch.ModeFentry
 		return m.Recovering() || !hooked || m.hasCounters()
@@ -35,7 +35,7 @@ func (sc *Scanner) CatchUp(ctx context.Context, selected func(*feature.Map) bool
 
 // flush does the cheapest work first, because ctx may end at any time: it takes the records, and
 // then scans the maps from the smallest to the largest.
-func (sc *Scanner) flush(ctx context.Context, selected func(*feature.Map) bool, needsScan func(*Map) bool) error {
+func (sc *Scanner) flush(ctx context.Context, selected func(*feature.Map) bool, purpose scanPurpose, needsScan func(*Map) bool) error {
 	// Late records are no reason to skip the scans, and the last wait reports them.
 	_ = sc.awaitRecords(ctx, func() bool { return true })
 	var due []*Map
@@ -47,7 +47,7 @@ func (sc *Scanner) flush(ctx context.Context, selected func(*feature.Map) bool, 
 	}
 	var errs []error
 	for _, m := range due {
-		errs = append(errs, sc.scan(ctx, m, nil, scanFinal, nil))
+		errs = append(errs, sc.scan(ctx, m, nil, purpose, nil))
 	}
 	errs = append(errs, sc.awaitRecords(ctx, func() bool { return !sc.unsettled(selected) }))
 	return cmp.Or(slices.DeleteFunc(errs, func(err error) bool { return errors.Is(err, feature.ErrReplaced) })...)

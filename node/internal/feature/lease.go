@@ -18,6 +18,8 @@ var ErrReplaced = errors.New("the map was replaced or got other options meanwhil
 type Lease struct {
 	Map    *Map
 	Kernel hostmap.Map
+	// OfReplaced makes the lease valid in spite of Map.Replaced, for the last read of the kernel map.
+	OfReplaced bool
 
 	run        func(context.Context, func()) error
 	generation uint64
@@ -38,7 +40,8 @@ func (m *Map) EndLeases() { m.generation++ }
 func (l Lease) Call(ctx context.Context, f func()) error {
 	replaced := ErrReplaced
 	err := l.run(ctx, func() {
-		if !l.Map.Replaced && l.Map.Kernel == l.Kernel && l.Map.generation == l.generation {
+		isIgnored := l.Map.Replaced && !l.OfReplaced
+		if !isIgnored && l.Map.Kernel == l.Kernel && l.Map.generation == l.generation {
 			replaced = nil
 			f()
 		}

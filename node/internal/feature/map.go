@@ -23,7 +23,8 @@ type Map struct {
 	Hooks  KeyHooks
 
 	// Replaced means that another kernel map has taken the place of Kernel, for example under the
-	// same pin, and the Node cannot switch to it yet. The Node ignores Kernel meanwhile.
+	// same pin, and the Node cannot switch to it yet. The Node ignores Kernel meanwhile, except for
+	// one last read.
 	Replaced bool
 
 	generation uint64 // A Lease is valid only while generation is unchanged.

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
@@ -179,9 +180,20 @@ func (f *preexisting) logPreexisting(m *feature.Map, o reconcile.Overrides, repo
 func (f *preexisting) logReplaced(m *feature.Map, o reconcile.Override, reported int) {
 	unreported := o.Overwritten+o.Deleted > reported
 	restored := o.Added > 0 && !f.refills(m)
-	if (unreported || restored) && !f.wasStandby(m) {
-		f.host.Log.Warn("the map was replaced, and the agent has restored the cluster's entries in the new map; to keep the loader's contents, "+
-			"write them with 'mapgossip load', whose --replace deletes all other entries, and stop replacing the map",
-			"map", m.Name, "added", o.Added, "overwritten", o.Overwritten, "deleted", o.Deleted)
+	if !(unreported || restored) || f.wasStandby(m) {
+		return
+	}
+	const event = "the map was replaced, and the agent has restored the cluster's entries in the new map"
+	const remedy = "; to keep the loader's contents, write them with 'mapgossip load', whose --replace deletes all other entries"
+	log := f.host.Log.With("map", m.Name, "added", o.Added, "overwritten", o.Overwritten, "deleted", o.Deleted)
+	// A loader that pins nothing cannot keep its map, so each of its restarts replaces the map.
+	target, _ := mapwatch.ParseTarget(m.Target)
+	switch isPinned := target.Name == ""; {
+	case isPinned:
+		log.Warn(event + remedy + ", and stop replacing the map")
+	case unreported:
+		log.Warn(event + remedy)
+	default:
+		log.Info(event)
 	}
 }
