@@ -14,6 +14,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/node/status"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
@@ -235,5 +236,31 @@ func TestUnsharedAfterReload(t *testing.T) {
 		check("without it", 1)
 		reload()
 		check("after another reload", 1)
+	})
+}
+
+// TestUnusedMapIsReplaced checks that the finding about a kernel map without a program ends as soon
+// as the agent has bound another kernel map.
+func TestUnusedMapIsReplaced(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := nodetest.New(t, 1, simnet.Link{}).PrepareHost(0)
+		isUnused := func() bool {
+			s, err := h.Status(t.Context())
+			if err != nil {
+				t.Fatal(err)
+			}
+			return slices.ContainsFunc(s.Findings, func(f status.Finding) bool { return f.Code == status.CodeUnusedMap })
+		}
+		h.Kernel.Unload(nodetest.Pin)
+		h.Up()
+		nodetest.Pass(10 * time.Minute)
+		if !isUnused() {
+			t.Fatal("the map without a program has no finding")
+		}
+		h.ReplaceMap(mapwatch.Shape{})
+		nodetest.Pass(2 * time.Second)
+		if isUnused() {
+			t.Error("the finding has outlasted its kernel map")
+		}
 	})
 }

@@ -107,8 +107,8 @@ func TestReplacedAgainAndAgain(t *testing.T) {
 	})
 }
 
-// TestUnpinnedMap checks that the agent reports a map whose pin is removed, deletes nothing, and
-// fills the next map at that pin.
+// TestUnpinnedMap checks that the agent reports a map whose pin is removed, goes on replicating it,
+// and fills the next map at that pin.
 func TestUnpinnedMap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 5, simnet.Link{})
@@ -119,9 +119,15 @@ func TestUnpinnedMap(t *testing.T) {
 		nodetest.Pass(time.Minute)
 		a.Write(t, 2, 2)
 		nodetest.Pass(2 * time.Second)
-		if s := b.MapStatus(t); s.Bound || s.Error == "" {
+		if s := b.MapStatus(t); s.Bound || !strings.Contains(s.Error, "still replicates") || strings.Contains(s.Error, "is gone") {
 			t.Errorf("bound %t, error %q", s.Bound, s.Error)
 		}
+		s, err := b.Status(t.Context())
+		if text := fmt.Sprint(s.Findings.Lines()); err != nil || !strings.Contains(text, "put a map at "+nodetest.Pin+" again") {
+			t.Errorf("findings %s: %v", text, err)
+		}
+		b.Write(t, 3, 3)
+		r.Converge(t, 10*time.Second)
 		b.ReplaceMap(mapwatch.Shape{})
 		r.Converge(t, 10*time.Second)
 		r.WantNoDeletes(t)

@@ -3,6 +3,8 @@ package node_test
 import (
 	"bytes"
 	"fmt"
+	"log/slog"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -18,6 +20,7 @@ type replacingPair struct {
 	a       *nodetest.Member
 	b       *nodetest.Host
 	replace func(mapwatch.Shape)
+	log     *bytes.Buffer // log is that of b.
 }
 
 // forEachTarget runs f with a replacingPair for each kind of target that a loader can replace.
@@ -26,7 +29,8 @@ func forEachTarget(t *testing.T, f func(*testing.T, replacingPair)) {
 		t.Run(kind, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
-				p := replacingPair{a: r.Add(), b: r.PrepareHost(1)}
+				p := replacingPair{a: r.Add(), b: r.PrepareHost(1), log: new(bytes.Buffer)}
+				p.b.Config.Logger = slog.New(slog.NewTextHandler(p.log, nil))
 				p.replace = func(shape mapwatch.Shape) {
 					shape.Name = "flows"
 					shape.Target = nodetest.Pin
@@ -93,6 +97,20 @@ func TestShortLivedMap(t *testing.T) {
 	})
 }
 
+// TestRoutineRestartOfLoader checks that the log has advice only for a loader that could keep its pin.
+func TestRoutineRestartOfLoader(t *testing.T) {
+	forEachTarget(t, func(t *testing.T, p replacingPair) {
+		p.replace(mapwatch.Shape{})
+		p.want(t, 100, nil)
+		isPinned := p.b.Config.Maps[0].Target == nodetest.Pin
+		p.b.Down(false)
+		log := p.log.String()
+		if strings.Contains(log, "stop replacing the map") != isPinned || strings.Contains(log, "no program uses") {
+			t.Errorf("the log is:\n%s", log)
+		}
+	})
+}
+
 // TestEmptiedOldMap checks that the last read deletes nothing if a loader empties the map that it
 // has replaced, however fast, and although another host goes on writing.
 func TestEmptiedOldMap(t *testing.T) {
@@ -123,4 +141,19 @@ func TestEmptiedMapOfOldLayout(t *testing.T) {
 			t.Errorf("the host with the old layout has %d elements, want 101", n)
 		}
 	})
+}
+
+// TestLastCountsOfReplacedMap checks that the counts from just before a replacement add to the sum
+// exactly once, with hooks, and whether or not the loader copies them.
+func TestLastCountsOfReplacedMap(t *testing.T) {
+	for loader, found := range map[string]uint64{"fresh": 0, "copies": 907, "": 907} {
+		t.Run(loader, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				hosts := startWithLoader(t, mapwatch.TypeHash, plainFields, loader)
+				countIn(t, hosts[1], client, 7)
+				load(t, hosts[1], found)
+				hosts.wantBoth(t, "in the new map", 907, 0)
+			})
+		})
+	}
 }

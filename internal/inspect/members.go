@@ -155,8 +155,11 @@ func whyNot(m gossip.Member, census gossip.Census) []string {
 		add("holds back %s", strings.Join(m.HeldBack, ", "))
 	}
 	lacks := slices.DeleteFunc(slices.Clone(m.Lacks), func(name string) bool { return slices.Contains(m.HeldBack, name) })
-	if len(lacks) > 0 {
+	isUnconfigured := func(name string) bool { return slices.Contains(m.Without, name) }
+	if slices.ContainsFunc(lacks, isUnconfigured) {
 		add("lacks %s", strings.Join(lacks, ", "))
+	} else if len(lacks) > 0 { // The member may still replicate a kernel map that has left its target.
+		add("lacks %s at the configured target", strings.Join(lacks, ", "))
 	}
 	for _, name := range m.Without {
 		var own []string // own lists the maps that m has and some other member lacks.
