@@ -228,7 +228,7 @@ func (t *table) legend() string {
 	}
 	fmt.Fprintf(&b, "- **%s**: the kernel does not allow the change. Nothing changes on any host.\n", Refused)
 	fmt.Fprintf(&b, "- **%s**: the agent binds the new map, writes what the cluster holds into it, and watches it from then on.\n", Filled)
-	fmt.Fprintf(&b, "- **%s**: the other members keep their entries. `status` reports that the map is gone.", Kept)
+	fmt.Fprintf(&b, "- **%s**: the other members keep their entries. `status` reports that the target leads to no map.", Kept)
 	return b.String()
 }
 
