@@ -175,9 +175,9 @@ func (m *Translated) Instruct(r *reconcile.Map) {
 		r.Numbers.Names = names{m}
 	}
 	value := &m.schema.Value
-	r.Values.IsBlank = value.IsBlank
-	r.Values.IsPristine = func(element, entry []byte) bool { return value.IsPristine(element, entry) }
-	r.Values.AppendKept = func(dst, v []byte) []byte { return value.AppendKept(dst, v) }
+	r.Values.AppendLocal = value.AppendLocal
+	r.Values.AppendCounts = value.AppendCounts
+	r.Values.AppendInserted = value.AppendInserted
 	r.Values.HasLocalBits = value.HasLocalBits()
 	if m.anyCPU {
 		m.levels = r.Levels

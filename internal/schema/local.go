@@ -1,9 +1,6 @@
 package schema
 
-import (
-	"bytes"
-	"slices"
-)
+import "slices"
 
 // This file tells a host's own bytes from those that the agent has written.
 
@@ -39,39 +36,43 @@ func (p *Part) UnmarkInitial(keep, value []byte) {
 	}
 }
 
-// AppendKept appends the bits of the Local and Count fields of a value in either form. The agent's
-// overwrites leave these bits alone.
-func (p *Part) AppendKept(dst, value []byte) []byte {
+// AppendLocal appends the bits of the Local fields of a value in either form. The agent's overwrites
+// leave these bits alone. A field whose condition does not hold gives zeros.
+func (p *Part) AppendLocal(dst, value []byte) []byte {
+	return p.appendOwn(dst, value, func(*field) bool { return true })
+}
+
+// AppendInserted is AppendLocal for the element that the agent inserts for an entry's value.
+func (p *Part) AppendInserted(dst, entry []byte) []byte {
+	return p.appendOwn(dst, entry, func(f *field) bool { return f.initial })
+}
+
+// appendOwn is AppendLocal with zeros for the fields that selects rejects.
+func (p *Part) appendOwn(dst, value []byte, selects func(*field) bool) []byte {
 	for i := range p.fields {
-		if f := &p.fields[i]; f.kept() && f.applies(value) {
-			for j := range f.bytes {
-				dst = append(dst, value[f.at+j]&f.own(j))
-			}
+		f := &p.fields[i]
+		if f.kind != Local {
+			continue
+		}
+		if !selects(f) || !f.applies(value) {
+			dst = append(dst, make([]byte, f.bytes)...)
+			continue
+		}
+		for j := range f.bytes {
+			dst = append(dst, value[f.at+j]&f.own(j))
 		}
 	}
 	return dst
 }
 
-// IsPristine reports whether the Local and Count fields of an element are as the agent inserts them
-// for an entry. A counter may still be zero, or have reached the entry's sum. Both values are in
-// shared form.
-func (p *Part) IsPristine(element, entry []byte) bool {
+// AppendCounts appends the Count fields of a value in either form.
+func (p *Part) AppendCounts(dst, value []byte) []byte {
 	for i := range p.fields {
-		f := &p.fields[i]
-		is := element[f.at:][:f.bytes]
-		was := entry[f.at:][:f.bytes]
-		switch {
-		case f.kind == Count && !isAll(is, 0) && !bytes.Equal(is, was):
-			return false
-		case f.initial && f.applies(element):
-			for j := range is {
-				if (is[j]^was[j])&f.own(j) != 0 {
-					return false
-				}
-			}
+		if f := &p.fields[i]; f.kind == Count {
+			dst = append(dst, value[f.at:][:f.bytes]...)
 		}
 	}
-	return p.IsBlank(element)
+	return dst
 }
 
 // AddKept adds the Local and Count fields of value to those of sum. Both can be in either form. A

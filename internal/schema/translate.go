@@ -366,22 +366,6 @@ func (p *Part) Normal(dst, b []byte, h *Host) []byte {
 	return dst
 }
 
-// IsBlank reports whether the Local fields of a value in shared form are still zero, as the agent writes them in a new element.
-// If not, a program has used the element. Fields with Initial are ignored, and so are Count fields, to which the agent adds the
-// counts of other hosts.
-func (p *Part) IsBlank(b []byte) bool {
-	for i := range p.fields {
-		if f := &p.fields[i]; f.kind == Local && !f.initial && f.applies(b) {
-			for j := range f.bytes {
-				if b[f.at+j]&f.own(j) != 0 {
-					return false
-				}
-			}
-		}
-	}
-	return true
-}
-
 // Steady appends a canonical form of b, which is in shared form, with its Time, Local and Count fields cleared. Two values have
 // the same result if they differ only in such fields, which can change with every packet.
 func (p *Part) Steady(dst, b []byte, h *Host) []byte {

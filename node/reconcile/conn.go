@@ -47,7 +47,7 @@ func (cs *Conns) attach(m *Map) {
 	cs.Stale = Stale{m: m}
 	cs.Deadlines = Deadlines{m: m}
 	cs.Activity = Activity{options: o, values: values}
-	cs.Uses = Uses{options: o, values: values, keys: keys, activity: &cs.Activity, member: m.member}
+	cs.Uses = Uses{options: o, values: values, keys: keys, activity: &cs.Activity, member: m.member, array: m.array}
 	cs.Owners = Owners{options: o, store: store, keys: keys, values: values, standby: &m.Standby, uses: &cs.Uses, preexisting: &cs.Preexisting, member: m.member}
 	cs.ImpliedExpiry = ImpliedExpiry{options: o, store: store, keys: keys, owners: &cs.Owners, uses: &cs.Uses, preexisting: &cs.Preexisting, stamps: &m.Stamps, rechecks: &m.Rechecks, out: &m.out, array: m.array}
 	cs.LastLookups = LastLookups{options: o, store: store, keys: keys, values: values, capacity: &m.Capacity, unsettled: &m.Unsettled, backlog: &m.Backlog, uses: &cs.Uses, links: &cs.links}
@@ -251,6 +251,7 @@ type arrival struct {
 	// savesOlder makes the state on disk include the value that stays in the kernel map until the
 	// delayed delete.
 	savesOlder bool
+	byProgram  bool // the tombstone is known to stem from a program's delete of a connection
 }
 
 // needsLookup reports whether the entry is a tombstone whose element may be deleted only after a
@@ -308,6 +309,7 @@ func (cs *Conns) replacing(slot crdt.Slot, cur, e *crdt.Entry, now int64) (in ar
 		if in.how == endElsewhere {
 			cs.LastLookups.replacing(slot, *cur, *e, now)
 		}
+		in.byProgram = cs.endedByProgram(*cur, *e, now)
 		in.savesOlder = in.held != 0 && m.options.endsByOthers()
 	}
 	return in
@@ -382,6 +384,7 @@ func (cs *Conns) ownerChanged(slot crdt.Slot, e *crdt.Entry, now int64) {
 // says that this content never reached the kernel map.
 func (cs *Conns) postponeDelete(slot crdt.Slot, key []byte, in arrival, waiting bool, older *Content, now int64) {
 	u := cs.deleteUnused(slot, key, in.held, in.how, now)
+	u.endedByProgram = u.endedByProgram || in.byProgram
 	if in.savesOlder && u.older == nil && !waiting {
 		// The element's content is saved to disk with the tombstone. After a restart, the agent
 		// would otherwise take the element for a new one, and never delete it.
@@ -423,7 +426,7 @@ func (cs *Conns) delaysLookup(u *unsettledKey) bool {
 // deleted. In the second, the agent has kept the entry out of the kernel map as stale, so the element
 // must be a new connection with the same key. The argument live is false if the entry is a tombstone.
 func (cs *Conns) isChange(slot crdt.Slot, known bool, u *unsettledKey, live bool) bool {
-	revived := u.held != 0 && !live && cs.Uses.revives(slot, u.held, *u.lookup, u.lookupAt)
+	revived := u.held != 0 && !live && cs.Uses.revives(slot, u, *u.lookup, u.lookupAt)
 	return revived || (known && cs.m.keys.is(slot, flagWithheld))
 }
 

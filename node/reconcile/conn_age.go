@@ -56,12 +56,12 @@ func (cs *Conns) age(slot crdt.Slot, kernel Content, at, wall, now int64) {
 	if r.active() >= at || u != nil || cs.mayEndSoon(slot, e, wall) {
 		m.Rechecks.postpone(slot)
 	}
-	if e.Deleted && u != nil && u.held != 0 && u.held != spared && r.active() < at && cs.Uses.revives(slot, u.held, kernel, at) {
+	if e.Deleted && u != nil && u.held != 0 && u.held != spared && r.active() < at && cs.Uses.revives(slot, u, kernel, at) {
 		// The element is in use although its entry is deleted. It must be revived before its dependents are deleted, too.
 		m.Unsettled.spare(e.Key, u, now)
 	}
 	if m.keys.is(slot, flagRetained) && m.options.Refresh > 0 && !m.Standby.now && u == nil && r.active() < at {
-		if is := cs.Uses.shows(kernel); cs.Uses.saw(slot, is, is, at) {
+		if cs.Uses.sawContent(slot, kernel, at) {
 			cs.Uses.published(slot)
 			m.LRU.undoDrop(slot, e.Key, now)
 		}

@@ -194,7 +194,7 @@ func (e *LastLookups) LookedUp(key string, kernel []Content, now int64) {
 		e.unsettled.schedule(key, u, now)
 	case kernel[0].Present && e.values.fingerprint(kernel[0]) != e.keys.prior(slot):
 		e.unsettled.schedule(key, u, now)
-	case kernel[0].Present && e.uses.revives(slot, u.held, kernel[0], now):
+	case kernel[0].Present && e.uses.revives(slot, u, kernel[0], now):
 		e.unsettled.spare([]byte(key), u, now)
 	default:
 		e.unsettled.remove(key, u)
@@ -268,6 +268,14 @@ func (cs *Conns) classifyDelete(slot crdt.Slot, cur, e crdt.Entry, now int64) (h
 		}
 	}
 	return how, held
+}
+
+// endedByProgram reports whether the tombstone e cannot be an expiry of the connection in cur. An expiry
+// has the version of cur, or an old version that this host has missed.
+func (cs *Conns) endedByProgram(cur, e crdt.Entry, now int64) bool {
+	o := &cs.m.options
+	tooYoung := cs.booted != 0 && ageOf(e.Version, cs.booted+now) < o.Expire
+	return o.connects() && e.Version != cur.Version && tooYoung
 }
 
 // mayHaveUndatedUse reports whether the entry in slot, with the version v, is pre-existing, and

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"math"
-	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
 )
@@ -27,6 +26,7 @@ type Uses struct {
 	keys     *keyTable
 	activity *Activity
 	member   string // this member's ID
+	array    bool   // the kernel map is an array, whose local fields and counters outlast a delete
 
 	// Every use of a parent between the boot times firstWatermark and watermark was reported to the
 	// parent's dependents (Conns.Keep). Both are 0 until the first SetWatermark.
@@ -36,13 +36,15 @@ type Uses struct {
 	changed                   int64 // boot time: when a scan last saw a use
 }
 
-// A snapshot is a hash of what an element held when the agent last read or wrote it, with two flag
-// bits. 0 means unknown.
+// A snapshot is a hash of what an element held when the agent last read or wrote it, with three flag
+// bits. 0 means unknown. In a map without time fields, the hash covers only the local fields.
 type snapshot uint32
 
 const (
 	snapshotKnown       snapshot = 1 << iota // set in each snapshot, so that none is 0
 	snapshotUnpublished                      // a program has used the element, and no version says so yet
+	snapshotAltered                          // without time fields: the agent has since written the element or its counters
+	snapshotNotes       = snapshotUnpublished | snapshotAltered
 )
 
 // useTime selects one of the boot times that keyTable remembers for an element.
@@ -52,7 +54,7 @@ const (
 	usedHere        useTime = iota // when a program of this host last used the element or a parent of it
 	parentUsedAt                   // when a program of any host last used a parent of the element
 	sameSince                      // in a map without time fields: the latest time at which a program may have used the element
-	keptTrace                      // not a time: the element's trace at the last scan, see Uses.resume
+	seenCounts                     // not a time: in a map without time fields, a hash of the counters that belongs to the snapshot
 	rankedAt                       // the wall time, not boot time, that decides which entries an LRU map should hold
 	adoptedAt                      // not 0: the agent, not a program, has set up the element's timer
 	strandedAt                     // when the agent restored the element after its owner's program had deleted it, see ImpliedExpiry
@@ -72,32 +74,51 @@ const (
 	useTimes
 )
 
-func snapshotOf(f fingerprint) snapshot { return snapshot(f>>32)&^snapshotUnpublished | snapshotKnown }
+func snapshotOf(f fingerprint) snapshot { return snapshot(f>>32)&^snapshotNotes | snapshotKnown }
 
 // shows returns the snapshot of an element with the given content.
 func (u *Uses) shows(kernel Content) snapshot {
 	if u.values.untimed() {
-		return snapshotOf(u.values.whole(kernel))
+		return snapshotOf(u.values.hash(u.values.AppendLocal, kernel.Value))
 	}
 	return snapshotOf(u.values.heldFingerprint(kernel))
 }
 
-// saw stores a new snapshot of an element, taken at the boot time at. It reports whether the
+// saw stores a new snapshot of an element with time fields, taken at the boot time at. It reports whether the
 // element has a use that no version has published yet. A use is a difference from the previous
 // snapshot or, if there is none, from the argument unused: the snapshot that the element would have
 // if no program had touched it.
 func (u *Uses) saw(slot crdt.Slot, is, unused snapshot, at int64) bool {
 	was := u.keys.seen(slot)
-	if u.values.untimed() && was&^snapshotUnpublished != is {
-		u.keys.advance(sameSince, slot, max(at, 1))
-	}
 	if cmp.Or(was&^snapshotUnpublished, unused) != is {
-		u.keys.advance(usedHere, slot, at)
-		u.changed = max(u.changed, at)
+		u.noteUse(slot, at)
 		was = snapshotUnpublished
 	}
 	u.keys.see(slot, is|was&snapshotUnpublished)
 	return was&snapshotUnpublished != 0
+}
+
+// sawContent is saw for any element whose entry does not show what the element should hold.
+func (u *Uses) sawContent(slot crdt.Slot, kernel Content, at int64) bool {
+	if u.values.untimed() {
+		return u.sawUntimed(slot, crdt.Entry{}, kernel, at, 0)
+	}
+	is := u.shows(kernel)
+	return u.saw(slot, is, is, at)
+}
+
+// noteUse notes that a read at the boot time at has shown a use of an element.
+func (u *Uses) noteUse(slot crdt.Slot, at int64) {
+	u.keys.advance(usedHere, slot, at)
+	u.changed = max(u.changed, at)
+}
+
+// take makes a content the snapshot of its element, with the given flags.
+func (u *Uses) take(slot crdt.Slot, kernel Content, notes snapshot) {
+	u.keys.see(slot, u.shows(kernel)|notes)
+	if u.values.untimed() {
+		u.setCounts(slot, u.values.hash(u.values.AppendCounts, kernel.Value))
+	}
 }
 
 // inserted notes that a program has written an element at the boot time at. For a dependent, the
@@ -110,6 +131,9 @@ func (u *Uses) inserted(slot crdt.Slot, c Content, at int64) {
 	}
 	if u.options.Kept > 0 && c.Present && u.keys.last(parentUsedAt, slot) == 0 {
 		u.keys.advance(usedHere, slot, at)
+	}
+	if u.values.untimed() {
+		u.stampedUntimed(slot, c, at)
 	}
 }
 
@@ -131,9 +155,9 @@ func (u *Uses) published(slot crdt.Slot) { u.keys.see(slot, u.keys.seen(slot)&^s
 // wrote stores the snapshot of an element that the agent has just written. The argument kernel is
 // the element's new content.
 func (u *Uses) wrote(slot crdt.Slot, store *crdt.Store, kernel Content) {
-	// Store no snapshot if none is needed, or if it would have to cover fields that are not
-	// replicated: the agent has not read those fields.
-	if u.options.Refresh == 0 || u.values.untimed() || !kernel.Present {
+	if u.values.untimed() {
+		u.wroteUntimed(slot, kernel)
+	} else if u.options.Refresh == 0 || !kernel.Present {
 		u.keys.see(slot, 0)
 	} else if e, _ := store.At(slot); bytes.Equal(kernel.Value, e.Value) {
 		u.keys.see(slot, u.shows(kernel))
@@ -152,83 +176,14 @@ func (u *Uses) reread(slot crdt.Slot, was, is Content) {
 	}
 }
 
-// Altered notes that the agent has added to the counters of an element, which the next scan must
-// not take for a use.
-func (u *Uses) Altered(slot crdt.Slot) {
-	if u.values.untimed() && u.options.OneHost {
-		u.keys.see(slot, u.keys.seen(slot)&snapshotUnpublished)
-	}
-	if was := trace(u.keys.last(keptTrace, slot)); was&tracePristine != 0 {
-		u.setTrace(slot, was|traceAltered)
-	}
-}
-
-// A trace is a hash of an element's local fields and counters, with three flag bits. Unlike a
-// snapshot, a trace stays valid when the agent overwrites the element. 0 means unknown.
-type trace int64
-
-const (
-	traceKnown    trace = 1 << iota // set in each trace, so that none is 0
-	tracePristine                   // the fields were as the agent inserts them
-	traceAltered                    // the fields were pristine, and the agent has added to the counters since
-	traceFlags    = tracePristine | traceAltered
-)
-
-func (u *Uses) setTrace(slot crdt.Slot, t trace) {
-	u.keys.reset(keptTrace, slot)
-	u.keys.advance(keptTrace, slot, int64(t))
-}
-
-// resume prepares the comparison of an element without time fields, which a scan has read at the
-// boot time at and the wall time wall. The element has no snapshot after the agent's start and after
-// each write of the agent. saw must then assume a use just before the scan, which delays the expiry.
-// That delay revives the entry on the other hosts, whose agents write it and assume a use in turn.
-// So resume supplies the snapshot if the element itself shows that no program has used it.
-func (u *Uses) resume(slot crdt.Slot, e crdt.Entry, kernel Content, at, wall int64) {
-	was := trace(u.keys.last(keptTrace, slot))
-	is := trace(u.values.kept(kernel)>>1)&^traceFlags | traceKnown
-	unchanged := was&^traceFlags == is
-	pristine := u.values.IsPristine == nil || u.values.IsPristine(kernel.Value, e.Value)
-	if pristine {
-		is |= tracePristine
-	}
-	u.setTrace(slot, is)
-
-	seen := u.keys.seen(slot)
-	unpublished := seen & snapshotUnpublished
-	own := e.Version.Member == u.member
-	// This host's entry has the fields as its programs had left them. If the fields are pristine
-	// instead, and the agent has not written the element, a program has cleared them.
-	cleared := own && u.keys.recent(slot).applied == 0
-	switch {
-	case seen != unpublished: // The element has a snapshot.
-		if was&traceAltered == 0 || unchanged || !pristine {
-			return
-		}
-	case own && bytes.Equal(kernel.Value, e.Value):
-		u.keys.advance(sameSince, slot, at-int64(max(ageOf(e.Version, wall), 0)))
-	case unchanged, pristine && !cleared:
-	case was != 0 && !u.options.OneHost:
-		// The fields have changed since the last scan, and the agent's write must not hide that use.
-		u.keys.see(slot, snapshotUnpublished)
-		return
-	default:
-		return
-	}
-	u.keys.see(slot, u.shows(kernel)|unpublished)
-}
-
 // used reports whether a program of this host has used an element since its entry e was made.
 // kernel is the element's content, which differs from e at most in the fields that a mere use
 // changes. at and wall are the time of the read, as boot time and as wall time.
 func (u *Uses) used(slot crdt.Slot, e crdt.Entry, kernel Content, at, wall int64) bool {
-	is := u.shows(kernel)
 	if u.values.untimed() {
-		if u.options.Expire > 0 {
-			u.resume(slot, e, kernel, at, wall)
-		}
-		return u.saw(slot, is, is, at)
+		return u.sawUntimed(slot, e, kernel, at, wall)
 	}
+	is := u.shows(kernel)
 	if is == u.keys.seen(slot) { // This is the common case for an idle element.
 		return false
 	}
@@ -274,34 +229,16 @@ func (u *Uses) mayBeInUse(slot crdt.Slot, found bool, tookOver, now int64) bool 
 	return lately > 0 && (stalled || usedLately)
 }
 
-// idle returns for how long an element without time fields has certainly been idle, as of the boot
-// time at.
-func (u *Uses) idle(slot crdt.Slot, at int64) time.Duration {
-	if u.keys.seen(slot) == 0 {
-		return 0
-	}
-	since := u.keys.last(sameSince, slot)
-	if since == 0 { // No program has used the element since this host booted.
-		return math.MaxInt64
-	}
-	return time.Duration(at - since)
-}
-
 // revives reports whether a program uses an element whose entry is deleted, so that the element must
-// stay. held is the fingerprint that the element has as long as no program uses it. If a use is known
-// already, held is the constant spared. kernel is the element's content, read at the boot time at.
-func (u *Uses) revives(slot crdt.Slot, held fingerprint, kernel Content, at int64) bool {
-	switch seen := u.keys.seen(slot); {
-	case held == spared:
+// stay. key is the delayed delete, and kernel is the element's content, read at the boot time at.
+func (u *Uses) revives(slot crdt.Slot, key *unsettledKey, kernel Content, at int64) bool {
+	switch {
+	case key.held == spared:
 		return true
 	case u.values.untimed():
-		changed := seen&^snapshotUnpublished != u.shows(kernel)
-		if seen == 0 { // no scan has read the element since the agent wrote it
-			changed = u.values.IsBlank != nil && !u.values.IsBlank(kernel.Value)
-		}
-		return changed || u.idle(slot, at) < u.options.Expire
+		return u.revivesUntimed(slot, key, kernel, at)
 	default:
-		return seen != u.shows(kernel) && u.values.heldFingerprint(kernel) != held
+		return u.keys.seen(slot) != u.shows(kernel) && u.values.heldFingerprint(kernel) != key.held
 	}
 }
 

@@ -79,6 +79,7 @@
 //
 //	conn_age.go                 refreshes an element in use, and expires an old one
 //	conn_use.go                 which elements this host uses; conn_activity.go: whether any use shows
+//	conn_use_untimed.go         the uses of elements without a time field
 //	conn_links.go               a parent in use keeps its dependents alive
 //	conn_owners.go              absent owners, and deletes by proxy
 //	conn_implied_expiry.go      deletes the entries that no program will delete

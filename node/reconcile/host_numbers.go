@@ -124,7 +124,7 @@ func (n *Numbers) Renumbered(element Renumbering, since int64) (remove bool) {
 	if lostRow {
 		// Earlier packets used the table row that is gone now, so their changes to the element must
 		// not count as a new use.
-		m.keys.see(slot, m.Conns.Uses.shows(is))
+		m.Conns.Uses.take(slot, is, 0)
 	}
 	m.keys.wait(slot, prior)
 	m.keys.unset(slot, flagEvicted)
@@ -264,7 +264,7 @@ func (n *Numbers) sawExcused(slot crdt.Slot, e crdt.Entry, kernel Content, at in
 	if !readsShowUse || e.Version.Member != m.member || e.Deleted {
 		return
 	}
-	if is := m.Conns.Uses.shows(kernel); m.Conns.Uses.saw(slot, is, is, at) && !m.Values.Same(kernel, contentOf(e)) {
+	if m.Conns.Uses.sawContent(slot, kernel, at) && !m.Values.Same(kernel, contentOf(e)) {
 		// Packets now go to the table row that the element's number has gained, so the next scan
 		// must find a local change.
 		m.keys.synced(slot)

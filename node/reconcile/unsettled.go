@@ -64,6 +64,8 @@ type unsettledKey struct {
 	// has if it is unused.
 	held    fingerprint
 	endedAt int64 // boot time: when the delete began to wait for its last lookup
+	// endedByProgram says that the waiting delete is no expiry, but a program's delete of a connection.
+	endedByProgram bool
 	// had is an upper bound of how many elements the kernel map has held since a scan last read the
 	// key. The bound shows whether the kernel can have evicted the key. had is 0 unless a scan has
 	// found the key missing.

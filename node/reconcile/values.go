@@ -55,14 +55,10 @@ func (c Content) fingerprint(seed maphash.Seed) fingerprint {
 // there. For example, with Options.Refresh, two values that differ only in the time of the last
 // packet are the same, but the kernel map must still get the newer one.
 type Values struct {
-	// IsBlank reports whether the local fields of a value, which are not replicated, are still as
-	// the agent inserts them. If IsBlank is nil, they always are.
-	IsBlank func(value []byte) bool
-	// IsPristine reports whether the local fields and the counters of an element are as the agent
-	// inserts them for an entry's value. AppendKept appends those fields of a value. Both are nil
-	// if there are no such fields.
-	IsPristine func(element, entry []byte) bool
-	AppendKept func(dst, value []byte) []byte
+	// AppendLocal appends the local fields of a value, and AppendCounts its counters. AppendInserted
+	// appends the local fields of the element that the agent inserts for an entry's value. All three
+	// are nil if the values have no fields.
+	AppendLocal, AppendCounts, AppendInserted func(dst, value []byte) []byte
 	// HasLocalBits says that a program stores relevant bits again whenever it changes local ones.
 	HasLocalBits bool
 
@@ -128,15 +124,17 @@ func (v *Values) heldFingerprint(c Content) fingerprint {
 	return Content{c.Present, v.reduce(v.normal, c, 0)}.fingerprint(v.seed)
 }
 
-// whole returns a fingerprint of all bytes of a content, relevant or not.
-func (v *Values) whole(c Content) fingerprint { return c.fingerprint(v.seed) }
-
-// kept returns a fingerprint of the local fields and the counters of a content.
-func (v *Values) kept(c Content) fingerprint {
-	if v.AppendKept == nil {
-		return presence
+// hash returns a fingerprint of the fields that the given function selects. It returns 0 if these are
+// all zeros, or if the function or the value is nil.
+func (v *Values) hash(fields func(dst, value []byte) []byte, value []byte) fingerprint {
+	if fields == nil || value == nil {
+		return 0
 	}
-	return Content{c.Present, v.reduce(v.AppendKept, c, 0)}.fingerprint(v.seed)
+	selected := v.reduce(fields, Content{true, value}, 0)
+	if !slices.ContainsFunc(selected, func(b byte) bool { return b != 0 }) {
+		return 0
+	}
+	return Content{true, selected}.fingerprint(v.seed)
 }
 
 // counted returns the function that reduces a value to the bytes whose change must be replicated,
