@@ -503,7 +503,9 @@ func (cp *capturer) recordOne(c *mapwatch.Change, oldest bool, first, now int64)
 	if cp.upto < b.capture.validFrom {
 		return // The record may be of the kernel map that was replaced.
 	}
-	hostmap.Sighted(b.Kernel, c.Map-b.capture.index, c.Key, 1)
+	change := *c
+	change.Map -= b.capture.index // A replicated map counts only its own kernel maps.
+	hostmap.Sighted(b.Kernel, change.Map, c.Key, 1)
 	if oldest && !c.Inherited {
 		b.scan.NoteRecord(time.Duration(now-c.Captured), now)
 	}
@@ -512,7 +514,7 @@ func (cp *capturer) recordOne(c *mapwatch.Change, oldest bool, first, now int64)
 			f(&b.Map, c.Key, first, now)
 		}
 	}
-	if slot, won := b.State.Record(*c, cp.clock.wall(c.Captured), now); won {
+	if slot, won := b.State.Record(change, cp.clock.wall(c.Captured), now); won {
 		for _, f := range b.Hooks.Won {
 			f(&b.Map, slot, feature.Origin{Captured: c})
 		}

@@ -1,22 +1,13 @@
 package hostmap
 
-import (
-	"github.com/mapgossip/mapgossip/internal/option"
-	"github.com/mapgossip/mapgossip/internal/schema"
-)
+import "github.com/mapgossip/mapgossip/internal/schema"
 
 // Ambiguities returns a warning for each kind of write that the agent cannot tell from something else
 // in this map, and therefore does not replicate. byScan says that the map has no hooks.
-func Ambiguities(c option.Parsed, m Map, byScan bool) (warnings []string) {
-	shape := m.Shape()
-	hasLRUCopies := len(m.Watched()) > 1 && shape.Evicts() && c.Into == ""
-	if byScan && hasLRUCopies {
-		warnings = append(warnings, "without hooks, a delete in only one of these LRU maps looks like an eviction, and is not replicated: "+
-			"delete the key in all inner maps, or with 'mapgossip delete'")
-	}
+func Ambiguities(m Map, byScan bool) (warnings []string) {
 	t := m.Fields()
 	if t == nil {
-		return warnings
+		return nil
 	}
 	value := &t.schema.Value
 	// Initial bytes cannot be summed over CPUs or copies, because other hosts would start with the sum.
@@ -34,7 +25,7 @@ func Ambiguities(c option.Parsed, m Map, byScan bool) (warnings []string) {
 	}
 	hasState := len(value.State(nil, t.zeros)) > 0
 	mayRepeat := hasState && !value.HasKind(schema.Time) // A new element would have a new time.
-	if byScan && mayRepeat && !shape.IsArray() {
+	if byScan && mayRepeat && !m.Shape().IsArray() {
 		warnings = append(warnings, "without hooks, a value of all zeros on some CPUs can look like an element that was deleted and inserted again, "+
 			"and is then overwritten: let the program delete the element, or write another value than zero")
 	}

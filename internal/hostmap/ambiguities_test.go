@@ -30,29 +30,10 @@ func TestAmbiguitiesOfPerCPUMaps(t *testing.T) {
 	} {
 		kernel := fake.NewKernel(nil)
 		kernel.AddMap(mapwatch.Shape{Target: pin, Type: test.mapType})
-		_, c, m := open(t, kernel, option.MapOptions{PerCPU: option.PerCPUAny, Fields: test.fields, Refresh: test.refresh})
-		got := Ambiguities(c, m, test.byScan)
+		_, _, m := open(t, kernel, option.MapOptions{PerCPU: option.PerCPUAny, Fields: test.fields, Refresh: test.refresh})
+		got := Ambiguities(m, test.byScan)
 		if len(got) != min(len(test.want), 1) || !strings.Contains(strings.Join(got, ""), test.want) {
 			t.Errorf("%+v: %q", test, got)
-		}
-	}
-}
-
-func TestAmbiguitiesOfInnerMaps(t *testing.T) {
-	for mapType, want := range map[string]int{mapwatch.TypeHash: 0, mapwatch.TypeLRUHash: 1} {
-		kernel := fake.NewKernel(nil)
-		first := kernel.AddMap(mapwatch.Shape{Target: "/nowhere/first", Type: mapType})
-		second := kernel.AddMap(mapwatch.Shape{Target: "/nowhere/second", Type: mapType})
-		kernel.SetInner(pin, first, second)
-		c := option.Parse(option.MapConfig{Name: "flows", Target: pin + "/*"})
-		m, err := (&Opener{Kernel: kernel}).Open(c)
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer m.Close()
-		byScan, withHooks := Ambiguities(c, m, true), Ambiguities(c, m, false)
-		if len(byScan) != want || len(withHooks) != 0 {
-			t.Errorf("%s: by scan %q, and with hooks %q", mapType, byScan, withHooks)
 		}
 	}
 }

@@ -302,38 +302,45 @@ func (m *Copies) Apply(ops []mapwatch.Op) {
 	}
 	opsOf := make([][]int, len(m.shared))
 	for i := range ops {
-		indexes := m.indexes
-		if !ops[i].Delete {
-			indexes = m.sightings.narrow(indexes, ops[i].Key)
-		}
-		for _, index := range indexes {
+		for _, index := range m.targets(&ops[i]) {
 			opsOf[index] = append(opsOf[index], i)
 		}
 	}
 	for index, some := range opsOf {
-		applySome(m.shared[index], ops, slices.DeleteFunc(some, func(i int) bool { return !m.needs(index, &ops[i]) }))
+		applySome(m.shared[index], ops, some)
 	}
 }
 
-// needs reports whether op must be applied to the watched map with this index. A write is skipped if that map has the value
-// already, or if it lacks the key and programs will find the value in a fallback map.
-func (m *Copies) needs(index int, op *mapwatch.Op) bool {
+// targets returns the indexes of the watched maps to which op must be applied. An update skips a map that has the value
+// already, or whose copy a program has changed since. It also skips a map that lacks the key, if programs will find the value in
+// a fallback map.
+func (m *Copies) targets(op *mapwatch.Op) (indexes []int) {
 	if op.Delete {
-		return true
+		return m.indexes
 	}
-	found, err := m.lookupIn([]int{index}, op.Key)
-	if err == nil && len(found) == 0 {
-		return len(m.others) == 0
+	likely := m.sightings.narrow(m.indexes, op.Key)
+	copies := make([]reconcile.Content, len(likely))
+	for i, index := range likely {
+		contents, err := m.shared[index].Contents(op.Key)
+		if err != nil { // The writes will report the cause.
+			return likely
+		}
+		copies[i] = contents[0]
 	}
-	if err != nil {
-		return true
-	}
+	var needsWrite func(int, reconcile.Content) bool
 	if m.rules != nil {
-		if outdated := m.rules.Levels(op.Key); outdated != nil {
-			return outdated(found[0])
+		needsWrite = m.rules.SelectCopies(op.Key, copies)
+	}
+	if needsWrite == nil {
+		needsWrite = func(_ int, c reconcile.Content) bool { return !c.Present || !bytes.Equal(c.Value, op.Value) }
+	}
+	for i, c := range copies {
+		usesFallback := !c.Present && len(m.others) > 0
+		if !usesFallback && needsWrite(likely[i], c) {
+			indexes = append(indexes, likely[i])
 		}
 	}
-	return !bytes.Equal(found[0].Value, op.Value)
+	return indexes
 }
 
 // applySome applies the ops at the given indexes to m. An op that has already failed keeps its earlier error.
@@ -387,12 +394,9 @@ func (m *Copies) hasCopy(into mapwatch.Map, key, value []byte) bool {
 // Instruct implements Map. It also keeps r, which Lookup asks for the newest value when several kernel maps have a key.
 func (m *Copies) Instruct(r *reconcile.Map) {
 	m.rules = r
-	r.FullCopies, r.LRUCopies = 0, 0
-	switch {
-	case !m.shape.Evicts():
+	r.FullCopies = 0
+	if len(m.into.maps) == 0 {
 		r.FullCopies = len(m.shared)
-	case len(m.into.maps) == 0:
-		r.LRUCopies = len(m.shared)
 	}
 	m.shared[0].Instruct(r)
 }

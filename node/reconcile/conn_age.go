@@ -151,9 +151,7 @@ func (cs *Conns) refresh(slot crdt.Slot, e crdt.Entry, kernel Content, at, wall,
 	// A clock change (Map.ClocksMoved) may have marked the entry as differing from its element. They are equal again.
 	m.keys.synced(slot)
 	if m.options.Copies {
-		state := m.Values.fingerprint(kernel)
-		m.Backlog.writeCopies(slot, state)
-		m.willLevel(slot, state) // A program may change a copy before the write, which must not undo that.
+		m.has(slot, m.Values.fingerprint(kernel))
 	}
 	if m.options.AnyCPU && m.Values.steady != nil && !m.Standby.now {
 		m.levelTimes(slot, kernel)

@@ -28,18 +28,24 @@ type cpuNotes struct {
 	wroteOn [2]slotSet
 }
 
-// A levelling is a pending write of an entry that one of the CPUs has had.
+// A levelling is a pending write of an entry that one of the CPUs or copies has had.
 type levelling struct {
 	version  crdt.Version
-	outdated []fingerprint // outdated has what the other CPUs held.
+	outdated []fingerprint // outdated has what the other CPUs or copies held.
+
+	// These fields are for Options.Copies.
+	recorded bool // The entry stems from a record of the copy with the index source.
+	source   int
+	complete bool // All maps had the key before the change.
 }
 
 // willLevel notes that the next write of an entry must replace only the outdated contents.
-func (m *Map) willLevel(slot crdt.Slot, outdated ...fingerprint) {
+func (m *Map) willLevel(slot crdt.Slot, l levelling) {
+	l.version = m.Store.VersionAt(slot)
 	if m.cpus.levellings == nil {
 		m.cpus.levellings = make(map[crdt.Slot]levelling)
 	}
-	m.cpus.levellings[slot] = levelling{m.Store.VersionAt(slot), outdated}
+	m.cpus.levellings[slot] = l
 }
 
 // willLevelAfter calls willLevel if a lookup has found the entry on some CPUs.
@@ -56,7 +62,7 @@ func (m *Map) willLevelAfter(slot crdt.Slot, cpus []Content) {
 	}
 	if len(outdated) < len(cpus) {
 		slices.Sort(outdated)
-		m.willLevel(slot, slices.Compact(outdated)...)
+		m.willLevel(slot, levelling{outdated: slices.Compact(outdated)})
 	}
 }
 
@@ -64,14 +70,13 @@ func (m *Map) willLevelAfter(slot crdt.Slot, cpus []Content) {
 func (m *Map) levelTimes(slot crdt.Slot, kernel Content) {
 	state := m.Values.fingerprint(kernel)
 	m.keys.wait(slot, state)
-	m.willLevel(slot, state)
+	m.willLevel(slot, levelling{outdated: []fingerprint{state}})
 	m.Backlog.write(slot)
 }
 
 // Levels returns nil unless the write of a key in Ready.Write only levels the CPUs. Otherwise the
 // caller reads the element, and writes only those CPUs for whose content the result returns true. It
-// writes nothing if the element is missing. With Options.Copies, the result likewise selects among the
-// copies that exist.
+// writes nothing if the element is missing. With Options.Copies, the caller uses SelectCopies.
 func (m *Map) Levels(key []byte) func(cpu Content) bool {
 	if len(m.cpus.levellings) == 0 {
 		return nil
@@ -82,7 +87,7 @@ func (m *Map) Levels(key []byte) func(cpu Content) bool {
 		return nil
 	}
 	hasGone := !m.array && m.keys.prior(slot) == absence
-	if hasGone && !m.options.Copies { // The write restores the element. A missing copy is written anyway.
+	if hasGone && !m.options.Copies { // The write restores the element.
 		return nil
 	}
 	e, _ := m.Store.At(slot)

@@ -179,7 +179,7 @@ func (n *Numbers) republishWithRow(slot crdt.Slot, kernel Content, now int64) bo
 	}
 	m.Conns.Uses.reread(slot, contentOf(cur), kernel)
 	m.Conns.Preexisting.publish(crdt.Entry{Key: cur.Key, Value: kernel.Value, Version: cur.Version}, m.Conns.Preexisting.next(cur.Version), now)
-	m.Backlog.has(slot, before)
+	m.has(slot, before)
 	return true
 }
 

@@ -30,7 +30,7 @@ type keyTable struct {
 	retained  int // keys with flagRetained: the store has dropped the entry, but the kernel map still has the element
 
 	saved  savedStandings
-	copied slotSet // with Map.FullCopies: the agent has written these entries to all maps, and has had no reason to write them again
+	copied slotSet // with Map.FullCopies: all maps have had these entries, and neither a write nor an eviction is known to have followed
 
 	prefetched uint64 // keeps the compiler from removing the reads of prefetch
 }

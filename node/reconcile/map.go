@@ -30,10 +30,8 @@ type Map struct {
 	Lags      Lags
 	NoValues  bool // records of updates lack the value, so a recorded delete needs a lookup, too
 	NoRecords bool // the kernel map has no hooks, so no record can be on its way
-	// FullCopies is how many copies each key has once its entry is written, if only programs remove copies. Otherwise it is 0.
+	// FullCopies is how many copies each key has once its entry is written. It is 0 with Options.Apart.
 	FullCopies int
-	// LRUCopies is that number for LRU maps, from which the kernel removes copies, too. Otherwise it is 0.
-	LRUCopies int
 
 	restored *restored // the state of the agent's earlier run; nil once the first scan is over
 	member   string

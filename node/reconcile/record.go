@@ -16,7 +16,7 @@ import (
 
 // Record takes one change that the kernel has reported. c.Captured and now are boot times, and wall
 // is c.Captured as wall time. If the change became the key's entry, Record returns its slot and
-// true. It does not retain the memory of c.
+// true. It does not retain the memory of c. With Options.Copies, c.Map is the index of the copy.
 func (m *Map) Record(c mapwatch.Change, wall, now int64) (crdt.Slot, bool) {
 	// A delete frees capacity for an entry that the kernel has refused. An eviction frees none,
 	// because the kernel evicts only for inserts.
@@ -221,13 +221,9 @@ func (m *Map) stampRecord(c *mapwatch.Change, slot crdt.Slot, known, same bool, 
 	// The comparison must precede the merge, which replaces the entry. Map.repeats then ignores
 	// further writes of this value for a while.
 	rewrites := known && m.rewrites(slot, got)
-	inserts := m.options.Copies && got.Present && (!known || m.countsAsAbsent(slot, c.Key))
 	slot, won := m.mergeRecord(c, v, same, before, crossed, now)
 	if won && rewrites {
 		m.rewritten.add(slot)
-	}
-	if won && inserts { // The next packet may have changed the new copy in place already.
-		m.willLevel(slot, before)
 	}
 	return slot, won
 }
@@ -302,11 +298,12 @@ func (m *Map) mergeRecord(c *mapwatch.Change, v crdt.Version, same bool, before 
 		r.deleted = !got.Present
 	}
 	switch {
-	case m.options.Copies:
-		if !won { // The outdated copy is the one that the program has written.
-			before = m.Values.fingerprint(got)
-		}
-		m.Backlog.writeCopies(slot, before)
+	case m.options.Copies && won:
+		m.copyRecord(slot, c.Map, before, ours.applied)
+		unsettled = false
+	case m.options.Copies: // The outdated copy is the one that the program has written.
+		delete(m.cpus.levellings, slot)
+		m.Backlog.writeCopies(slot, m.Values.fingerprint(got))
 		unsettled = false
 	case won:
 		m.keys.synced(slot)

@@ -144,7 +144,7 @@ func (m *Map) Restore(e crdt.Entry, s Standing) error {
 	m.Conns.restored(slot, &e, ours, s.Outlived)
 	if m.restored.same && (s.Waiting || len(s.Older) > 0 && !ours) {
 		m.restored.keys[slot] = s
-	} else if m.restored.same && m.options.Copies && !m.restored.isBehind() {
+	} else if m.restored.same && m.options.Copies && !m.Capacity.lru && !m.restored.isBehind() {
 		m.keys.copied.add(slot)
 	}
 	return nil
@@ -210,7 +210,7 @@ func (m *Map) assumeEmpty() {
 // overwrite queues an entry to be written over the older content that the first scan has read.
 func (m *Map) overwrite(slot crdt.Slot, kernel Content, now int64) {
 	if m.options.Copies && !m.restored.stayed() {
-		m.Backlog.writeCopies(slot, m.Values.fingerprint(kernel))
+		m.overwriteCopy(slot, kernel)
 		return
 	}
 	if !m.options.SendOnly && m.restored.hasMoved(slot, kernel) {

@@ -92,7 +92,8 @@ type world struct {
 	scans     int
 	ops       []mapwatch.Op // a write of the agent that is in progress
 	start     int64
-	written   int // how many kernel maps have received the write in ops
+	written   int     // how many kernel maps have received the write in ops
+	spared    [2]bool // with story.copies: the write in ops leaves this copy alone
 	refused   bool
 	standby   Standby // the value of Map.Standby in this world
 	took      int64   // when the standby ended; 0: not yet
@@ -165,10 +166,14 @@ func (w *world) then(next step) (*world, error) {
 	if slot, ok := w.slot(); ok {
 		own, _ := c.slot()
 		w.m.keys.copy(slot, own)
+		if l, levels := w.m.cpus.levellings[slot]; levels {
+			w.m.cpus.levellings[own] = l
+		}
 	}
 	if u, ok := w.m.Unsettled.keys[w.key]; ok {
 		copied := *u
 		copied.crossed = slices.Clone(u.crossed)
+		copied.past = slices.Clone(u.past)
 		w.m.Unsettled.keys[c.key] = &copied
 	}
 	if w.ops != nil {
@@ -251,6 +256,10 @@ func (w *world) due() {
 		op := w.m.out.Write[0]
 		op.Key, op.Value = slices.Clone(op.Key), slices.Clone(op.Value)
 		w.ops, w.start, w.written = []mapwatch.Op{op}, w.now, 0
+		w.spared = [2]bool{}
+		if selects := w.m.SelectCopies(op.Key, []Content{w.kernel, w.second}); selects != nil && !op.Delete {
+			w.spared = [2]bool{!selects(0, w.kernel), !selects(1, w.second)}
+		}
 	}
 }
 
@@ -265,7 +274,11 @@ func (w *world) apply() {
 	}
 	if w.written < len(maps) {
 		at := maps[w.written]
+		spared := at != &w.apart && w.spared[w.written]
 		w.written++
+		if spared {
+			return
+		}
 		before := *at
 		if w.story.options.Apart && at != &w.apart && !before.Present {
 			return
@@ -402,6 +415,9 @@ func (w *world) steps() []step {
 			w.ring = slices.Delete(w.ring, 0, 1)
 			c := w.story.writes[i]
 			change := mapwatch.Change{Kind: mapwatch.Updated, Key: []byte(w.key), Value: c.Value, Captured: w.times[i], Context: mapwatch.Context(i + 1)}
+			if w.story.copies {
+				change.Map = i % 2
+			}
 			if !c.Present {
 				change.Kind = mapwatch.Deleted
 			}
@@ -658,10 +674,11 @@ func (w *world) fingerprint() string {
 	fmt.Fprintf(&b, "%t%s%v%v|%d%v%v%v%d%d%t|%s%t%t%d%s|%v%d|%v%t", w.kernel.Present, w.kernel.Value, w.second, w.apart, w.wrote, w.open, w.ring, w.remotes, w.scans, w.written, w.refused,
 		e.Value, e.Deleted, known, e.Version.Time.Logical, e.Version.Member, r.applied, r.context, prior, failed)
 	for _, op := range w.ops {
-		fmt.Fprintf(&b, "|%s%t", op.Value, op.Delete)
+		fmt.Fprintf(&b, "|%s%t%v", op.Value, op.Delete, w.spared)
 	}
 	if u != nil {
 		fmt.Fprintf(&b, "|u%t%t%t%v", u.touchedAgain, u.removedBy, r.deleted, u.crossed)
+		fmt.Fprint(&b, u.past)
 		fmt.Fprint(&b, u.older != nil)
 		if u.lookup != nil {
 			fmt.Fprintf(&b, "%t%s", u.lookup.Present, u.lookup.Value)
@@ -726,6 +743,7 @@ func explore(s *story) (states int, err error) {
 func (w *world) drop() {
 	if slot, known := w.slot(); known {
 		w.m.keys.synced(slot)
+		delete(w.m.cpus.levellings, slot)
 	}
 	delete(w.m.Unsettled.keys, w.key)
 	w.m.spread() // This discards the pending Ready, which no step carries out.

@@ -95,7 +95,7 @@ func (m *Map) Scanned(s *Scan, keys, values []byte, n int, importing bool, at, n
 		if m.Capacity.lru && !m.Capacity.expects(slot, known) {
 			s.had++
 		}
-		if known && slot < s.slots && s.sawCopy(slot, m.FullCopies) {
+		if known && slot < s.slots && m.sawCopy(s, slot) {
 			s.seen[slot/64] |= 1 << (slot % 64)
 		}
 		if known && s.Extra() && m.options.ages() { // The change may also be a use.
@@ -242,7 +242,7 @@ func (m *Map) Unseen(s *Scan, now int64) (done bool) {
 				m.overwrite(slot, Content{}, now)
 				continue
 			}
-			if m.completeCopies(s, slot) {
+			if m.explainsMissingCopy(s, slot) {
 				continue
 			}
 			e, _ := m.Store.At(slot)

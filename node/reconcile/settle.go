@@ -339,7 +339,7 @@ func (m *Map) stampUnrecorded(key []byte, u *unsettledKey, now int64, wall func(
 		m.noteRecent(slot, Inserted)
 		m.Conns.insertedOrDeleted(slot, now)
 	}
-	m.Backlog.has(slot, before)
+	m.has(slot, before, u.past...)
 	m.keys.setSince(slot, captured, now)
 	r := m.keys.capture(slot, now)
 	r.captured, r.deleted = captured, !u.lookup.Present

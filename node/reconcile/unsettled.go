@@ -50,7 +50,7 @@ type unsettledKey struct {
 
 	cpus []Content     // the value of each CPU, if they differ; lookup is one of them
 	cpu  uint32        // the CPU that ran the latest write whose value the hook could not report
-	past []fingerprint // in a per-CPU map: the contents that recorded changes have replaced
+	past []fingerprint // in a per-CPU map: the contents that recorded changes have replaced; with copies: those that lost in Map.Newest
 	// firstRead says that the first scan of the kernel map has found the difference.
 	firstRead bool
 

@@ -15,13 +15,20 @@ import (
 // withInnerHashes runs a story on two hosts whose outer maps have a hash map for each CPU. The first
 // host's first CPU has inserted key 1.
 func withInnerHashes(t *testing.T, story func(t *testing.T, a, b *nodetest.Balancer)) {
+	withInnerMaps(t, mapwatch.Shape{Type: mapwatch.TypeHash}, story)
+}
+
+// withInnerMaps is withInnerHashes for inner maps of the given type and size.
+func withInnerMaps(t *testing.T, inner mapwatch.Shape, story func(t *testing.T, a, b *nodetest.Balancer)) {
 	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
 		r := nodetest.New(t, 0, nodetest.LAN)
 		var hosts [2]*nodetest.Balancer
 		for i := range hosts {
 			h := r.AddBalancer(i, false)
 			for cpu := range h.Own {
-				h.Own[cpu] = h.Kernel.AddMap(mapwatch.Shape{Target: fmt.Sprint("/nowhere/hash", cpu), Type: mapwatch.TypeHash, ValueBytes: 8})
+				shape := inner
+				shape.Target, shape.ValueBytes = fmt.Sprint("/nowhere/inner", cpu), 8
+				h.Own[cpu] = h.Kernel.AddMap(shape)
 			}
 			h.Kernel.SetInner(nodetest.OwnPin, h.Own[:]...)
 			mode(&h.Config)
@@ -111,7 +118,66 @@ func TestSenderKeepsItsOnlyCopy(t *testing.T) {
 	})
 }
 
-// TestDeleteOfOneLRUCopy needs hooks, because only they tell the delete from an eviction.
+// withRoomyLRUs is withInnerHashes for LRU maps that evict only from 10 elements on.
+func withRoomyLRUs(t *testing.T, story func(t *testing.T, a, b *nodetest.Balancer)) {
+	withInnerMaps(t, mapwatch.Shape{Type: mapwatch.TypeLRUHash, MaxEntries: 100, EvictsFrom: 10}, story)
+}
+
+// TestDeleteOfOneCopyInRoomyLRU deletes a copy in a map that is too empty to evict.
+func TestDeleteOfOneCopyInRoomyLRU(t *testing.T) {
+	withRoomyLRUs(t, func(t *testing.T, a, b *nodetest.Balancer) {
+		removeCopy(t, a, 0, 1)
+		wantCopies(t, 1, 0, a, b)
+
+		a.Set(t, 0, 2, 5)
+		wantCopies(t, 2, 5, a, b)
+		b.Down(false)
+		b.Up()
+		wantCopies(t, 2, 5, a, b)
+		removeCopy(t, b, 2, 2)
+		wantCopies(t, 2, 0, a, b)
+	})
+}
+
+// TestEvictedCopyIsNoDelete checks that an evicted copy does not count as deleted, not even once the
+// map is too empty to evict, or after a restart.
+func TestEvictedCopyIsNoDelete(t *testing.T) {
+	withRoomyLRUs(t, func(t *testing.T, a, b *nodetest.Balancer) {
+		for key := 2; key < 20; key++ {
+			a.Set(t, 1, key, 5)
+		}
+		if err := a.Own[1].Evict(nodetest.Number(1), 1); err != nil {
+			t.Fatal(err)
+		}
+		wantCopies(t, 1, 5, b)
+		for key := 2; key < 20; key++ {
+			for cpu := range a.Own {
+				removeCopy(t, a, cpu, key)
+			}
+		}
+		wantCopies(t, 1, 5, b)
+		a.Down(false)
+		a.Up()
+		wantCopies(t, 1, 5, b)
+	})
+}
+
+// TestRecordedUpdateWinsOverEarlierChange changes one copy in place, and then updates another one.
+func TestRecordedUpdateWinsOverEarlierChange(t *testing.T) {
+	withInnerHashes(t, func(t *testing.T, a, b *nodetest.Balancer) {
+		if err := a.Own[0].Poke(nodetest.Number(1), nodetest.Half(6)); err != nil {
+			t.Fatal(err)
+		}
+		a.Set(t, 1, 1, 7)
+		want := 7
+		if a.Config.Capture == mapwatch.ModeScan { // Scans cannot order the two, and choose the first map.
+			want = 6
+		}
+		wantCopies(t, 1, want, a, b)
+	})
+}
+
+// TestDeleteOfOneLRUCopy needs hooks, because its maps may evict at any time.
 func TestDeleteOfOneLRUCopy(t *testing.T) {
 	for name, test := range map[string]struct {
 		options node.MapOptions

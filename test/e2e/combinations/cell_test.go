@@ -276,7 +276,6 @@ func needsSingleMap(o option) bool {
 
 // These are words of the warnings for writes that the agent cannot tell from something else.
 const (
-	hiddenDelete   = "looks like an eviction"
 	hiddenZeros    = "can look like an element that was deleted"
 	hiddenReturn   = "looks like a late store"
 	hiddenDeadline = "the latest deadline of all CPUs counts"
@@ -290,7 +289,6 @@ func (c cell) warnings(byScan bool, cpus int) map[string]bool {
 	anyCPU := c.writesAnyCPU()
 	watchesLocal := c.option == refresh || c.option == idleTimeout // A kept map needs a time field.
 	return map[string]bool{
-		hiddenDelete:   byScan && c.form == inner && c.isLRU(),
 		hiddenZeros:    byScan && anyCPU && !c.isArray() && k.Kind != schema.Time,
 		hiddenReturn:   anyCPU && k.Bits != "",
 		hiddenDeadline: anyCPU && k.Deadline && c.option.refreshes(),

@@ -223,9 +223,6 @@ func (r *run) erase(p place) {
 		r.must(m.Put(r.key(p.host), slices.Repeat([][]byte{zeros}, r.slots())))
 	case r.isArray():
 		r.must(m.Put(r.key(p.host), zeros))
-	case r.warnings[hiddenDelete]: // The warning advises a delete in all inner maps.
-		r.must(r.send(place{p.host, !p.last}, opDelete, 0, nil))
-		fallthrough
 	default:
 		r.must(r.send(p, opDelete, 0, nil))
 	}
@@ -235,7 +232,7 @@ func (r *run) removed(p place, step string) {
 	local := r.want[p.host].local
 	r.want[p.host] = absent()
 	r.changed(p.host, r.slot(p))
-	undoesOneCopy := r.want[p.host].present && r.form == inner && !r.warnings[hiddenDelete]
+	undoesOneCopy := r.want[p.host].present && r.form == inner
 	if undoesOneCopy { // The other inner map never lost its local bytes.
 		other := r.slot(place{p.host, !p.last})
 		r.want[p.host].local[other] = local[other]
