@@ -56,12 +56,12 @@ func (cs *Conns) age(slot crdt.Slot, kernel Content, at, wall, now int64) {
 	if r.active() >= at || u != nil || cs.mayEndSoon(slot, e, wall) {
 		m.Rechecks.postpone(slot)
 	}
-	if e.Deleted && u != nil && u.held != 0 && u.held != spared && r.active() < at && cs.Uses.revives(slot, u.held, kernel, at) {
+	if e.Deleted && u != nil && u.held != 0 && u.held != spared && r.active() < at && cs.Uses.revives(slot, u, kernel, at) {
 		// The element is in use although its entry is deleted. It must be revived before its dependents are deleted, too.
 		m.Unsettled.spare(e.Key, u, now)
 	}
 	if m.keys.is(slot, flagRetained) && m.options.Refresh > 0 && !m.Standby.now && u == nil && r.active() < at {
-		if is := cs.Uses.shows(kernel); cs.Uses.saw(slot, is, is, at) {
+		if cs.Uses.sawContent(slot, kernel, at) {
 			cs.Uses.published(slot)
 			m.LRU.undoDrop(slot, e.Key, now)
 		}
@@ -151,9 +151,7 @@ func (cs *Conns) refresh(slot crdt.Slot, e crdt.Entry, kernel Content, at, wall,
 	// A clock change (Map.ClocksMoved) may have marked the entry as differing from its element. They are equal again.
 	m.keys.synced(slot)
 	if m.options.Copies {
-		state := m.Values.fingerprint(kernel)
-		m.Backlog.writeCopies(slot, state)
-		m.willLevel(slot, state) // A program may change a copy before the write, which must not undo that.
+		m.has(slot, m.Values.fingerprint(kernel))
 	}
 	if m.options.AnyCPU && m.Values.steady != nil && !m.Standby.now {
 		m.levelTimes(slot, kernel)
