@@ -96,24 +96,29 @@ func TestLoadersNewKeySurvivesLongAbsence(t *testing.T) {
 // The exchange in which the others reject a new key is complete before the key gets its stamp.
 func TestUnstampedKeyIsNotInSync(t *testing.T) {
 	t.Parallel()
-	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
-		_, a, b, c := threeHosts(t, mode)
-		c.Down(true)
-		nodetest.Pass(overnight)
-		runLoader(t, c, map[int]int{1: 10, 2: 20, 3: 30})
-		c.Up()
-		for waited := time.Duration(0); a.Map.Len() < 3; waited += 10 * time.Millisecond {
-			s, err := c.Status(t.Context())
-			if err != nil || waited > time.Minute {
-				t.Fatalf("after %v, the new key has not arrived (%v)", waited, err)
-			}
-			if s.InSync {
-				t.Fatalf("after %v, the host says that it is in sync, but only it has the new key", waited)
-			}
-			nodetest.Pass(10 * time.Millisecond)
-		}
-		nodetest.Until(t, "all are in sync", nodetest.AllGreen(t, a, b, c))
-	})
+	for _, direction := range []node.Direction{node.DirectionBoth, node.DirectionSend} {
+		t.Run(string(direction), func(t *testing.T) {
+			nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
+				_, a, b, c := threeHosts(t, mode)
+				c.Down(true)
+				c.Config.Maps[0].Direction = direction
+				nodetest.Pass(overnight)
+				runLoader(t, c, map[int]int{1: 10, 2: 20, 3: 30})
+				c.Up()
+				for waited := time.Duration(0); a.Map.Len() < 3; waited += 10 * time.Millisecond {
+					s, err := c.Status(t.Context())
+					if err != nil || waited > time.Minute {
+						t.Fatalf("after %v, the new key has not arrived (%v)", waited, err)
+					}
+					if s.InSync {
+						t.Fatalf("after %v, the host says that it is in sync, but only it has the new key", waited)
+					}
+					nodetest.Pass(10 * time.Millisecond)
+				}
+				nodetest.Until(t, "all are in sync", nodetest.AllGreen(t, a, b, c))
+			})
+		})
+	}
 }
 
 // The seed is ready as soon as it runs, although only the other hosts know the latest writes.

@@ -128,15 +128,15 @@ func outlastsRestart(refusal error) bool {
 // milliseconds.
 const unsettledLimit = time.Second
 
-// missing returns what a kernel map of this host should hold and does not.
+// missing returns what a kernel map of this host should hold and does not, and what is undecided.
 func (h *health) missing(b *binding) gossip.Missing {
+	m := gossip.Missing{Waiting: h.undecided(b)}
 	if b.Direction == DirectionSend {
-		return gossip.Missing{} // The kernel map holds only what this host's programs write.
+		return m // The kernel map holds only what this host's programs write.
 	}
 	o := b.survey.Obstacles(b.State)
-	unwritten := o.Blocked.Entries + b.State.Backlog.Refused() + b.State.Conns.Stale.Withheld()
-	unmerged := len(b.futures) + b.State.Conns.Preexisting.Disputes() + b.State.FirstRead.Disputes()
-	m := gossip.Missing{Unresolved: o.Excused.Entries, Waiting: unwritten + unmerged}
+	m.Unresolved = o.Excused.Entries
+	m.Waiting += o.Blocked.Entries + b.State.Backlog.Refused() + b.State.Conns.Stale.Withheld()
 	// On standby, the entries beyond an LRU map's capacity count as missing, because a takeover
 	// would evict them.
 	if recent, excess := b.State.LRU.Cache.Missing(); b.State.Standby.On() {
@@ -145,15 +145,22 @@ func (h *health) missing(b *binding) gossip.Missing {
 	} else {
 		m.Evicted = max(recent, excess)
 	}
-	unsettled := &b.State.Unsettled
-	if h.capture.Watermark() == 0 || (unsettled.Len() > 0 && unsettled.PendingFor(h.clock.now()) > unsettledLimit) {
-		m.Waiting += unsettled.Len()
-	}
 	if b.Stage == feature.Bound || b.Stage == feature.Importing { // a new kernel map is filled once its changes are captured
 		waiting, _ := b.State.Backlog.Pending()
 		m.Waiting = max(m.Waiting, waiting)
 	}
 	return m
+}
+
+// undecided counts the keys in which this host may differ from the others even after a complete
+// exchange: the store has not merged their entries, or lacks a change of the kernel map.
+func (h *health) undecided(b *binding) int {
+	keys := len(b.futures) + b.State.Conns.Preexisting.Disputes() + b.State.FirstRead.Disputes()
+	unsettled := &b.State.Unsettled
+	if h.capture.Watermark() == 0 || (unsettled.Len() > 0 && unsettled.PendingFor(h.clock.now()) > unsettledLimit) {
+		keys += unsettled.Len()
+	}
+	return keys
 }
 
 // reportMissing tells the cluster about those of the given maps whose missing entries have changed
