@@ -474,6 +474,9 @@ int BPF_PROG(rhash_lookup_and_delete_batch_fexit, struct bpf_map *map)
  * interrupts off (kernel/bpf/bpf_lru_list.c). It is fexit in both modes,
  * because only an element that really was in the table counts. There is no
  * catcher: only an NMI can run in between.
+ *
+ * The record has the element's last value, because programs may have counted in
+ * it since the agent's last read. An element of a per-CPU map has only a pointer.
  */
 SEC("fexit/htab_lru_map_delete_node")
 int BPF_PROG(lru_evict_fexit, struct bpf_htab *htab, struct bpf_lru_node *node, __u64 ret)
@@ -494,6 +497,11 @@ int BPF_PROG(lru_evict_fexit, struct bpf_htab *htab, struct bpf_lru_node *node, 
 		return 0;
 	if (bpf_core_read(&change.key_bytes, sizeof(change.key_bytes), &htab->map.key_size))
 		return 0;
+	if (BPF_CORE_READ(htab, map.map_type) == BPF_MAP_TYPE_LRU_HASH &&
+	    !value_has_kernel_fields(&htab->map, false)) {
+		change.value = (char *)change.key + ((change.key_bytes + 7) & ~7);
+		change.value_bytes = BPF_CORE_READ(htab, map.value_size);
+	}
 	return changed(&change);
 }
 

@@ -22,7 +22,7 @@ enum kind {
 	KIND_DELETED = 2, /* key follows */
 	KIND_TOUCHED = 3, /* key follows; look its value up */
 	KIND_DRAINED = 4, /* nothing follows; many keys were deleted at once */
-	KIND_EVICTED = 5, /* key follows; an LRU map evicted it */
+	KIND_EVICTED = 5, /* key follows, and perhaps its last value; an LRU map evicted it */
 };
 
 /* The bits of record.flags above enum source. ABI with mapwatch/internal/capture/record.go. */
@@ -74,6 +74,7 @@ _Static_assert(__builtin_offsetof(struct record, kind) == 32, "struct record is 
 
 /* The fields of the kernel's structs that the programs read. */
 struct bpf_map {
+	enum bpf_map_type map_type;
 	__u32 id;
 	__u32 key_size;
 	__u32 value_size;
@@ -130,9 +131,10 @@ struct {
 struct change {
 	struct bpf_map *map; /* NULL for KIND_EVICTED */
 	void *key;
-	void *value; /* for KIND_UPDATED */
+	void *value; /* for KIND_UPDATED and KIND_EVICTED */
 	__u32 map_id;
-	__u32 key_bytes; /* for KIND_EVICTED; otherwise the map has it */
+	__u32 key_bytes;   /* for KIND_EVICTED; otherwise the map has it */
+	__u32 value_bytes; /* likewise; 0 leaves the value out */
 	__u32 hook;
 	__u32 kind;
 	bool failed;
@@ -165,21 +167,25 @@ static __always_inline bool is_valid(const void *pointer)
 	return pointer && (__u64)pointer < (__u64)-4095;
 }
 
+/* Reads a field directly, or with a helper if the verifier does not know the pointer's type. */
+#define FIELD(pointer, field, typed) ((typed) ? (pointer)->field : BPF_CORE_READ(pointer, field))
+
 /*
  * Whether values of the map contain a lock, a timer or a kernel pointer. System
  * calls read those bytes as zero, so the raw value must not go to the ring.
  */
-static __always_inline bool value_has_kernel_fields(struct bpf_map *map)
+static __always_inline bool value_has_kernel_fields(struct bpf_map *map, bool typed)
 {
 	struct bpf_map___before_6_2 *old = (void *)map;
 
 	if (bpf_core_field_exists(map->record))
-		return is_valid(map->record);
-	if (bpf_core_field_exists(old->spin_lock_off) && old->spin_lock_off >= 0)
+		return is_valid(FIELD(map, record, typed));
+	if (bpf_core_field_exists(old->spin_lock_off) && FIELD(old, spin_lock_off, typed) >= 0)
 		return true;
-	if (bpf_core_field_exists(old->timer_off) && old->timer_off >= 0)
+	if (bpf_core_field_exists(old->timer_off) && FIELD(old, timer_off, typed) >= 0)
 		return true;
-	return bpf_core_field_exists(old->kptr_off_tab) && is_valid(old->kptr_off_tab);
+	return bpf_core_field_exists(old->kptr_off_tab) &&
+	       is_valid(FIELD(old, kptr_off_tab, typed));
 }
 
 /*
@@ -245,7 +251,7 @@ static __always_inline bool is_whole(struct bpf_map *map, __u32 id)
 	if (*known == id)
 		return true;
 	if (map->key_size != whole_key_bytes || map->value_size != whole_value_bytes ||
-	    value_has_kernel_fields(map))
+	    value_has_kernel_fields(map, true))
 		return false;
 	*known = id;
 	return true;
@@ -305,11 +311,14 @@ static __always_inline bool submit_copy(const struct change *change, __u32 slot,
 	if (key_bytes && bpf_probe_read_kernel(bytes, key_bytes, change->key))
 		return false;
 	if (map && kind == KIND_UPDATED) {
-		if (!value_has_kernel_fields(map) &&
+		if (!value_has_kernel_fields(map, true) &&
 		    read_bytes(bytes + key_bytes, map->value_size, value_limit, change->value))
 			value_bytes = map->value_size;
 		else
 			kind = KIND_TOUCHED;
+	} else if (change->value_bytes &&
+		   read_bytes(bytes + key_bytes, change->value_bytes, value_limit, change->value)) {
+		value_bytes = change->value_bytes;
 	}
 
 	fill_head(record, slot, pid_tgid, kind, key_bytes, value_bytes);

@@ -122,7 +122,7 @@ const (
 	Evicted // an LRU map removed the key to make room; Value is nil
 )
 
-// Change is one captured change. The receiver owns Key and Value.
+// Change is one captured change. The receiver owns Key, Value and LastValue.
 type Change struct {
 	Map  int
 	Kind Kind
@@ -133,6 +133,10 @@ type Change struct {
 	// has dropped later records of the map, inherited ones are left out: what they
 	// say would not tell a later write of a program from one of that process.
 	Inherited bool
+
+	// LastValue is what an Evicted element held. It is nil in a per-CPU map, and
+	// if the value has a timer or a kernel pointer, or is too large for the ring.
+	LastValue []byte
 
 	Key      []byte
 	Value    []byte

@@ -237,7 +237,7 @@ func changesBelongToTheReceiver(t *testing.T, s Subject) {
 }
 
 // evictionsAreCaptured: each key that a full LRU hash map evicts arrives as
-// Evicted, whoever caused it. All other written keys are still there.
+// Evicted with its last value, whoever caused it. All other written keys are still there.
 func evictionsAreCaptured(t *testing.T, s Subject) {
 	const entries = 256
 	p := s.Create(t, mapwatch.Shape{Type: s.mapType, KeyBytes: 4, ValueBytes: 4, MaxEntries: entries})
@@ -262,8 +262,10 @@ func evictionsAreCaptured(t *testing.T, s Subject) {
 		return
 	}
 	there := make(map[string]bool)
+	last := make(map[string][]byte)
 	for i := range 4 * entries {
 		there[string(s.key(4, i))] = true
+		last[string(s.key(4, i))] = value(4, i)
 	}
 	evicted := 0
 	for _, change := range w.changes {
@@ -273,7 +275,7 @@ func evictionsAreCaptured(t *testing.T, s Subject) {
 		if change.Kind == mapwatch.Touched && s.kind(mapwatch.Updated) == mapwatch.Touched {
 			continue
 		}
-		if change.Value != nil || change.Kind != mapwatch.Evicted {
+		if change.Value != nil || change.Kind != mapwatch.Evicted || !slices.Equal(change.LastValue, last[string(change.Key)]) {
 			t.Fatalf("change is %+v", change)
 		}
 		if there[string(change.Key)] {

@@ -156,8 +156,9 @@ func (c *capture) rewindLocked() {
 func (c *capture) holdLocked() (changes []mapwatch.Change, held *span) {
 	held = &span{records: c.records}
 	for _, change := range c.records {
-		held.bytes += recordHeader + len(change.Key) + len(change.Value)
+		held.bytes += recordHeader + len(change.Key) + len(change.Value) + len(change.LastValue)
 		change.Key, change.Value, change.Inherited = bytes.Clone(change.Key), bytes.Clone(change.Value), c.read < c.earlier
+		change.LastValue = bytes.Clone(change.LastValue)
 		if c.read++; !change.Inherited || !c.gaps[change.Map] {
 			changes = append(changes, change)
 		}

@@ -76,8 +76,12 @@ func (m *Map) Use(key []byte) bool {
 
 // evictLocked captures the eviction whether a program or an Apply caused it.
 func (m *Map) evictLocked(key string, cpu uint32) {
+	var last []byte
+	if !m.shape.IsPerCPU() {
+		last = m.values[key]
+	}
 	m.deleteLocked(key)
-	m.captureLocked(mapwatch.Evicted, []byte(key), nil, cpu, false)
+	m.captureLocked(mapwatch.Evicted, []byte(key), last, cpu, false)
 }
 
 // Drain deletes all elements as lookup_and_delete_batch does. A capture learns

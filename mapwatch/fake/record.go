@@ -117,6 +117,13 @@ func (c *capture) submitLocked(slot int, change mapwatch.Change, by writer, reve
 		change.Kind, change.Value = mapwatch.Touched, nil
 		size = recordHeader + len(change.Key)
 	}
+	if change.Kind == mapwatch.Evicted {
+		change.LastValue, change.Value = change.Value, nil
+		if size > min(scratchBytes, c.ring) {
+			size -= len(change.LastValue)
+			change.LastValue = nil
+		}
+	}
 	if c.used+size > c.ring {
 		c.loseLocked(slot, Dropped)
 		return

@@ -111,9 +111,11 @@ func (b *batchBuilder) add(r record) []byte {
 	b.slab = b.slab[n:]
 	copy(data, r.key)
 	change.Key = data[:len(r.key):len(r.key)]
+	copy(data[len(r.key):], r.value)
 	if change.Kind == bpfmap.Updated {
-		copy(data[len(r.key):], r.value)
 		change.Value = data[len(r.key):]
+	} else if len(r.value) > 0 {
+		change.LastValue = data[len(r.key):]
 	}
 	b.dataBytes += n
 	return change.Key

@@ -37,7 +37,7 @@ const (
 	recordDeleted recordKind = 2 // A delete carries the key.
 	recordTouched recordKind = 3 // A possible update carries only the key, which the receiver must look up.
 	recordDrained recordKind = 4 // A lookup_and_delete_batch carries none of the keys that it deleted.
-	recordEvicted recordKind = 5 // An LRU eviction carries the key.
+	recordEvicted recordKind = 5 // An LRU eviction carries the key, and perhaps the last value.
 )
 
 // record is one decoded ring record. Its key, value and comm point into the bytes that were decoded.
@@ -98,7 +98,9 @@ func decodeRecord(b []byte) (r record, _ error) {
 	switch r.kind {
 	case recordUpdated:
 		wellFormed = keyBytes > 0 && valueBytes > 0
-	case recordDeleted, recordTouched, recordEvicted:
+	case recordEvicted:
+		wellFormed = keyBytes > 0
+	case recordDeleted, recordTouched:
 		wellFormed = keyBytes > 0 && valueBytes == 0
 	case recordDrained:
 		wellFormed = keyBytes == 0 && valueBytes == 0

@@ -91,7 +91,7 @@ func TestDecodeRecordRefuses(t *testing.T) {
 		{kind: recordDeleted, key: []byte("k"), value: []byte("v")},
 		{kind: recordTouched},
 		{kind: recordEvicted},
-		{kind: recordEvicted, key: []byte("k"), value: []byte("v")},
+		{kind: recordEvicted, value: []byte("v")},
 		{kind: recordDrained, key: []byte("k")},
 	} {
 		if _, err := decodeRecord(appendRecord(nil, r)); err == nil {

@@ -198,7 +198,7 @@ func (l *ringLoop) fits(r record) bool {
 	}
 	shape := l.shapes[r.slot]
 	return (r.kind == recordDrained || len(r.key) == shape.KeyBytes) &&
-		(r.kind != recordUpdated || len(r.value) == shape.ValueBytes)
+		(len(r.value) == 0 || len(r.value) == shape.ValueBytes)
 }
 
 // checkReplaced requests a rescan of maps that Replace has added.
