@@ -85,8 +85,10 @@ func (c *counts) bind() {
 	}
 	c.sums.SetAuthor(reconcile.AuthorOf(t.Author()))
 	c.of.State.LRU.Evicted = nil
+	c.of.State.LRU.Counted = nil
 	if t.Counting().Evicts {
-		c.of.State.LRU.Evicted = c.sums.Evicted
+		c.of.State.LRU.Evicted = func(e reconcile.Eviction) { c.sums.Evicted(e, t.Counters(e.Value)) }
+		c.of.State.LRU.Counted = c.sums.Latest
 	}
 }
 

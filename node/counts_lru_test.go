@@ -16,6 +16,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/state/fakefs"
+	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
@@ -355,4 +356,73 @@ func TestPlainCountInLRUMapIsRefused(t *testing.T) {
 			t.Fatal(err)
 		}
 	})
+}
+
+// TestSumsOutlastFloodOnOtherHost floods one host with new keys, while clients are busy on a second
+// host. The other hosts evict them. There are too many clients for renewals, so their entries become
+// the oldest ones.
+func TestSumsOutlastFloodOnOtherHost(t *testing.T) {
+	need.Long(t)
+	for _, mapType := range []string{mapwatch.TypeLRUHash, mapwatch.TypeLRUPerCPUHash} {
+		t.Run(mapType, func(t *testing.T) {
+			nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
+				hosts := startLRUQuota(t, 1, mapType, mode)
+				flooded, busy := hosts[0], hosts[1]
+				capacity := flooded.Map.Shape().MaxEntries
+				clients := capacity * 3 / 4
+				countAll := func(l *nodetest.Host, n uint64) {
+					for key := range clients {
+						countIn(t, l, key, n)
+					}
+				}
+				countAll(flooded, 1000)
+				nodetest.Pass(10 * time.Second)
+				rounds := 3 * capacity
+				for round := range rounds {
+					countIn(t, flooded, clients+round, 1)
+					countAll(busy, 1)
+					for key := range clients {
+						_ = flooded.Map.Evict(countedKey(key), 0) // The element may be missing already.
+						_ = hosts[2].Map.Evict(countedKey(key), 0)
+					}
+					nodetest.Pass(250 * time.Millisecond)
+				}
+				nodetest.Pass(10 * time.Second)
+				// The flood also makes the busy host evict clients. Only a last value saves their unread counts.
+				total := uint64(1000 + rounds)
+				least := uint64(1000)
+				if mapType == mapwatch.TypeLRUHash && busy.Config.Capture != mapwatch.ModeScan {
+					least = total
+				}
+				for key := range clients {
+					if e, known := busy.Binding("flows").State.Store.Get(countedKey(key)); !known || e.Deleted {
+						t.Fatalf("the entry of client %d was dropped", key)
+					}
+					if got := sumIn(busy, key); got < least || got > total {
+						t.Fatalf("client %d has the sum %d, want %d to %d", key, got, least, total)
+					}
+				}
+			})
+		})
+	}
+}
+
+// TestHooksKeepCountsOfEvictedElement evicts an element before a scan has read its latest counts.
+func TestHooksKeepCountsOfEvictedElement(t *testing.T) {
+	for name, returnsAfter := range map[string]time.Duration{"at once": 0, "later": 10 * time.Second} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				hosts := startLRUQuota(t, 1, mapwatch.TypeLRUHash, func(*node.Config) {})
+				hosts.add(t, 100)
+				hosts.want(t, "at first", 300)
+				countIn(t, hosts[0], client, 20)
+				evictQuota(t, hosts[0])
+				if returnsAfter > 0 {
+					nodetest.Pass(returnsAfter)
+				}
+				countIn(t, hosts[0], client, 5)
+				hosts.want(t, "after the eviction", 325)
+			})
+		})
+	}
 }

@@ -133,6 +133,18 @@ func (m *Translated) HasSum(element []byte, sum []uint64) bool {
 	return true
 }
 
+// Counters returns the numbers in the count fields of one value, or nil if the value is nil.
+func (m *Translated) Counters(value []byte) []uint64 {
+	if value == nil {
+		return nil
+	}
+	numbers := make([]uint64, len(m.counters))
+	for i, c := range m.counters {
+		numbers[i] = c.Load(value)
+	}
+	return numbers
+}
+
 // Exchange adds the counts of other hosts to the kernel element of each op, and reads what this host's
 // programs have counted. It sets each Err. The keys are in shared form, as the store has them.
 func (m *Translated) Exchange(ops []mapwatch.TallyOp) {

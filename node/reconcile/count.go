@@ -80,10 +80,9 @@ type sum struct {
 	totals []uint64 // the sum over all authors, for each counter
 	// unsent are this host's totals while they are not published, because they may belong to a connection that has ended.
 	unsent     []uint64
+	reading    *reading   // nil unless the map evicts, and the element has had an exchange
 	generation generation // Shares of earlier generations are tombstones.
 	live       int32      // how many of the element's entries are not tombstones
-	exchanged  tick       // when the latest exchange ended; zero: there was none
-	isNew      bool       // the kernel has evicted the element since that exchange
 	postponed  bool       // the kernel lacks counts of other hosts, see Counts.Postpones
 	due        bool       // the element is in Counts.due
 	read       bool       // the next exchange publishes what programs of this host have added
@@ -111,7 +110,8 @@ func (c *Counts) SetAuthor(a Author) {
 		c.Replaced()
 	}
 	c.author = a
-	for element := range c.sums {
+	for element, s := range c.sums {
+		s.reading = nil
 		c.Touch([]byte(element))
 	}
 }
@@ -229,6 +229,7 @@ func (c *Counts) receive(e crdt.Entry, from string) (crdt.Slot, bool, error) {
 		return slot, false, err
 	}
 	if seeded != 0 {
+		c.sumOf(elementOf(e.Key)).reading = nil // The seed may include what was counted since.
 		c.clearOwn(elementOf(e.Key), seeded&c.seeded(elementOf(e.Key)))
 	}
 	if postponed {

@@ -232,9 +232,10 @@ func (c *Counts) Exchanged(op mapwatch.TallyOp, how *Counting, wall int64) (sent
 		c.put(op, how, wall)
 	}
 	s.read = false
-	s.isNew = false
 	s.postponed = false
-	s.exchanged = tickOf(how.Exchanged)
+	if how.Evicts {
+		c.noteReading(s, &op, how)
+	}
 	if s.live == 0 && !s.due && sent {
 		delete(c.sums, string(op.Key))
 	}
@@ -293,7 +294,7 @@ func (c *Counts) resolve(op mapwatch.TallyOp, element *mapwatch.TallyMismatch, h
 		if reset != nil && (how.Evicts || how.LocalDeletes) && !how.hasWrapped(&op, element) {
 			reset = nil
 			clear(added)
-			if c.sums[string(op.Key)].isNew {
+			if r := c.sums[string(op.Key)].reading; r != nil && r.evicted {
 				copy(added, element.Found)
 			}
 		}
@@ -351,16 +352,21 @@ func (c *Counts) put(op mapwatch.TallyOp, how *Counting, wall int64) {
 			c.fell = !how.rises(i) && !how.Windows
 		}
 	}
-	g := c.sums[string(op.Key)].generation
-	e := crdt.Entry{Key: keyOf(op.Key, c.author), Version: c.stamp(op.Key, c.author, c.afterSeeds(op.Key, wall))}
-	if op.Mark >= markGeneration {
+	c.publishShare(op.Key, op.Own, op.Mark, wall)
+}
+
+// publishShare publishes this host's totals for an element whose note has the given mark.
+func (c *Counts) publishShare(element []byte, own []uint64, mark uint32, wall int64) {
+	g := c.sums[string(element)].generation
+	e := crdt.Entry{Key: keyOf(element, c.author), Version: c.stamp(element, c.author, c.afterSeeds(element, wall))}
+	if mark >= markGeneration {
 		e.Version = g.name(e.Version)
 	}
 	// A share of 0 becomes a tombstone, so that it is collected eventually. After a delete it stays,
 	// because it may be the last entry that has the element's generation.
-	e.Deleted = g == 0 && !slices.ContainsFunc(op.Own, isCounted)
+	e.Deleted = g == 0 && !slices.ContainsFunc(own, isCounted)
 	if !e.Deleted {
-		e.Value = valueOf(op.Own)
+		e.Value = valueOf(own)
 	}
 	c.publish(e)
 }

@@ -1,8 +1,9 @@
 package reconcile
 
 import (
+	"errors"
 	"math"
-	"time"
+	"slices"
 
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
@@ -14,6 +15,8 @@ import (
 //   - A counter that has fallen is no reset, and gets its sum back. The number found is not counted,
 //     because it may be the rest of a sum that a program has lowered. It counts only if a hook has
 //     seen an eviction since the element's latest exchange: all of it is then from programs.
+//   - A hook reports the last value of an evicted element, so what programs have added since the
+//     latest exchange still counts.
 //   - The kernel's note is removed only after the element was seen to be missing. An element that
 //     lost its note would count the whole sum as this host's share.
 //   - An element has shares only while it has an entry, so the bound on the store (lru_drop.go) also
@@ -26,24 +29,78 @@ import (
 // orphanChecks is how many elements one call of EndOrphans checks.
 const orphanChecks = 4096
 
-// tick is a boot time in milliseconds. It wraps, because a sum has only 4 bytes to spare.
-type tick uint32
+// reading is what the exchanges have shown of an element of an LRU map.
+type reading struct {
+	exchanged int64 // The latest exchange ended at this boot time.
+	evicted   bool  // The kernel has evicted the element since.
 
-func tickOf(boot int64) tick { return tick(time.Duration(boot).Milliseconds()) }
+	// shared has the part of the element's numbers that is in the shares, as of the latest exchange that
+	// found the element. Programs have added the rest. shared is empty if that part is unknown.
+	shared []uint64
+	found  int64  // That exchange ended at this boot time.
+	mark   uint32 // It left this mark.
+}
 
-// follows reports whether t is later than u. It also returns false if u is weeks older.
-func (t tick) follows(u tick) bool { return int32(t-u) > 0 }
-
-// Evicted queues an element (see Due) that the kernel has evicted at the boot time at, which is 0 if
-// it is unknown. If the exchange misses the element, it removes the note, so that all of the next
-// element counts.
-func (c *Counts) Evicted(element []byte, at int64) {
-	c.Touch(element)
-	s := c.sums[string(element)]
-	timesKnown := at != 0 && s.exchanged != 0
-	if timesKnown && tickOf(at).follows(s.exchanged) {
-		s.isNew = true
+// noteReading updates the reading of an element after op, once this host's share is published.
+func (c *Counts) noteReading(s *sum, op *mapwatch.TallyOp, how *Counting) {
+	if s.reading == nil {
+		s.reading = &reading{}
 	}
+	r := s.reading
+	r.exchanged = how.Exchanged
+	r.evicted = false
+	if errors.Is(op.Err, mapwatch.ErrNotFound) { // The record of the eviction may still come.
+		return
+	}
+	r.shared = r.shared[:0]
+	r.found = how.Exchanged
+	r.mark = op.Mark
+	// With a direction, the element's numbers and the shares need not agree.
+	if op.Err != nil || how.SendOnly || how.ReceiveOnly || s.unsent != nil {
+		return
+	}
+	for i, own := range c.totals(op.Key, c.author) {
+		r.shared = append(r.shared, how.fit(i, op.Others[i]+own))
+	}
+}
+
+// Eviction says that the kernel has evicted an element. Only a hook knows more than the key.
+type Eviction struct {
+	Key      []byte
+	At, Wall int64  // These are its boot time and its wall time, or 0.
+	Value    []byte // Value is what the element held, in host form, or nil.
+}
+
+// Evicted queues an evicted element (see Due). If the exchange misses the element, it removes the note,
+// so that all of the next element counts. last has the counters of e.Value, and may be nil.
+func (c *Counts) Evicted(e Eviction, last []uint64) {
+	c.Touch(e.Key)
+	s := c.sums[string(e.Key)]
+	r := s.reading
+	if r == nil || e.At <= r.found {
+		return
+	}
+	r.evicted = r.evicted || e.At > r.exchanged
+	if len(last) == len(r.shared) && r.mark == s.generation.mark() {
+		c.publishUnread(e, last, r)
+	}
+	r.shared = r.shared[:0]
+}
+
+// publishUnread adds to this host's share what programs have counted between an element's reading
+// and its eviction. After a fall, that is unknown.
+func (c *Counts) publishUnread(e Eviction, last []uint64, r *reading) {
+	if slices.Equal(last, r.shared) {
+		return
+	}
+	own := c.totals(e.Key, c.author)
+	for i, n := range last {
+		if n < r.shared[i] {
+			return
+		}
+		own[i] += n - r.shared[i]
+	}
+	c.publishShare(e.Key, own, r.mark, e.Wall)
 }
 
 // lacksEntry reports whether an element of an LRU map has no live entry: the entry was dropped or

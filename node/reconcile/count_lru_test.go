@@ -73,7 +73,7 @@ func TestLowerNumberCountsOnlyAfterEviction(t *testing.T) {
 		h.how.Exchanged = int64(exchanged)
 		h.exchange()
 		h.write(50)
-		h.counts.Evicted(quotaKey, int64(evicted))
+		h.counts.Evicted(Eviction{Key: quotaKey, At: int64(evicted)}, nil)
 		h.exchange()
 		if got := h.value(); got != want {
 			t.Errorf("after an eviction at %v, the element has %d, want %d", evicted, got, want)

@@ -33,7 +33,7 @@ func (m *Map) Record(c mapwatch.Change, wall, now int64) (crdt.Slot, bool) {
 	}
 	slot, known := m.Store.Find(c.Key)
 	if known {
-		m.LRU.recorded(&c)
+		m.LRU.recorded(&c, slot, wall)
 	}
 	k, crossed := m.recordFacts(&c, slot, known, outlives, wall)
 	switch decide(k) {
