@@ -45,11 +45,17 @@ func (m *Translated) partsOf(watched mapwatch.Shape) diff.Parts {
 	}
 	fields := &m.schema.Value
 	cpus := max(watched.CPUs, 1)
+	// The first initial bytes make an element of an array present.
+	seesInitial := watched.IsArray() && fields.HasInitial()
 	var state []byte
 	parts := diff.Parts{State: func(element []byte) []byte {
 		state = state[:0]
 		for cpu := range cpus {
-			state = fields.State(state, watched.Slot(element, cpu))
+			value := watched.Slot(element, cpu)
+			state = fields.State(state, value)
+			if seesInitial && fields.HasInitialBytes(value) {
+				state = append(state, 1)
+			}
 		}
 		return state
 	}}
@@ -61,7 +67,7 @@ func (m *Translated) partsOf(watched mapwatch.Shape) diff.Parts {
 	parts.StateOnly = !m.HasTimes() && !fields.LocalDepends()
 	local := fields.LocalBits()
 	switch {
-	case len(local) == 0:
+	case len(local) == 0 || seesInitial:
 	case watched.CPUs == 0:
 		parts.Blank = local.Clear
 	default:

@@ -87,8 +87,8 @@ func (m *Translated) Translates() bool {
 	return m != nil && (m.HasNames() || m.schema.Key.HasKind(schema.Time) || m.schema.Value.HasKind(schema.Time))
 }
 
-// IsZero reports whether a value in shared form is all zeros, ignoring local fields. In an array,
-// such an element counts as absent. m may be nil.
+// IsZero reports whether a value in shared form is all zeros, ignoring local fields that no
+// other host starts with. In an array, such an element counts as absent. m may be nil.
 func (m *Translated) IsZero(value []byte) bool {
 	if m == nil {
 		return !slices.ContainsFunc(value, func(b byte) bool { return b != 0 })

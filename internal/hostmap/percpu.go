@@ -34,7 +34,7 @@ type variants struct {
 	of     []int    // for each CPU, an index into values
 }
 
-// read splits an element in host form into its variants. It may overwrite time fields in element.
+// read splits an element in host form into its variants. It may overwrite time and initial fields in element.
 func (v *variants) read(m *Translated, element []byte) {
 	v.values, v.of = v.values[:0], v.of[:0]
 	shape := m.Map.Shape()
@@ -45,6 +45,7 @@ func (v *variants) read(m *Translated, element []byte) {
 			i, v.values = len(v.values), append(v.values, value)
 		} else {
 			m.schema.Value.TakeLaterTimes(v.values[i], value)
+			m.schema.Value.TakeInitial(v.values[i], value)
 		}
 		v.of = append(v.of, i)
 	}

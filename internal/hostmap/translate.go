@@ -179,6 +179,7 @@ func (m *Translated) Instruct(r *reconcile.Map) {
 	r.Values.IsPristine = func(element, entry []byte) bool { return value.IsPristine(element, entry) }
 	r.Values.AppendKept = func(dst, v []byte) []byte { return value.AppendKept(dst, v) }
 	r.Values.HasLocalBits = value.HasLocalBits()
+	r.Values.HasInitial = value.HasInitial()
 	if m.anyCPU {
 		m.levels = r.Levels
 	}
@@ -295,10 +296,10 @@ func (m *Translated) Alike(a, b []byte) bool {
 	return m.schema.Value.Alike(m.ShowValue(a), m.ShowValue(b))
 }
 
-// absent reports whether the map is an array and the value, in shared form, is all zeros apart from local fields. Such an element
-// counts as absent.
+// absent reports whether the map is an array and the value, in shared form, is all zeros apart from local fields that no other
+// host starts with. Such an element counts as absent.
 func (m *Translated) absent(value []byte) bool {
-	if !m.Map.Shape().IsArray() {
+	if !m.Map.Shape().IsArray() || m.schema.Value.HasInitialBytes(value) {
 		return false
 	}
 	normal := m.schema.Value.Normal(nil, value, m.Host())

@@ -12,6 +12,35 @@ func (p *Part) HasInitial() bool {
 	return slices.ContainsFunc(p.fields, func(f field) bool { return f.initial })
 }
 
+// HasInitialBytes reports whether a field with Field.Initial is not zero in a value of either form.
+func (p *Part) HasInitialBytes(value []byte) bool {
+	for i := range p.fields {
+		if f := &p.fields[i]; f.initial && f.applies(value) {
+			for j := range f.bytes {
+				if value[f.at+j]&f.own(j) != 0 {
+					return true
+				}
+			}
+		}
+	}
+	return false
+}
+
+// TakeInitial copies the fields with Field.Initial from one CPU's value to another, unless that has
+// initial bytes of its own. Both values are in host form.
+func (p *Part) TakeInitial(to, from []byte) {
+	if p.HasInitialBytes(to) {
+		return
+	}
+	for i := range p.fields {
+		if f := &p.fields[i]; f.initial && f.applies(to) && f.applies(from) {
+			for j := range f.bytes {
+				to[f.at+j] |= from[f.at+j] & f.own(j)
+			}
+		}
+	}
+}
+
 // IsVacant reports whether a value in host form is all zeros outside its Count fields. The counts
 // of other hosts can reach an array element before its entry does.
 func (p *Part) IsVacant(value []byte) bool {

@@ -63,6 +63,7 @@
 //	host_*.go    times and numbers that are valid on one host only
 //	count*.go    Counts and Window: counters that all hosts add to, and their resets
 //	operator.go  Map.Edit: an operator writes or deletes a key
+//	initial.go   elements of an array that have only initial bytes
 //	private.go   elements that are replicated only while an entry refers to them
 //	list.go      List: warnings for blocklists
 //	lag.go       Lags: how long a remote write takes to reach this kernel map

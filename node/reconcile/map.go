@@ -115,6 +115,7 @@ func (m *Map) mergeChange(e crdt.Entry, now int64) (slot crdt.Slot, won bool, er
 
 // mergeLocal is mergeChange for a change by a program of this host. Expiry and the edits of operators bypass it.
 func (m *Map) mergeLocal(e crdt.Entry, now int64) (slot crdt.Slot, won bool, err error) {
+	e = m.asStored(e)
 	counts := e.Deleted && m.List.countsDelete(e.Key)
 	if slot, won, err = m.mergeChange(e, now); won && counts {
 		m.List.noteDelete(now)

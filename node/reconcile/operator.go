@@ -22,7 +22,8 @@ const (
 // PreviewEdit returns the Effect that Edit would have, and changes nothing.
 func (m *Map) PreviewEdit(key []byte, c Content) Effect {
 	cur, known := m.Store.Get(key)
-	return m.effect(Content{known && !cur.Deleted, cur.Value}, c)
+	e := m.asStored(crdt.Entry{Key: key, Value: c.Value, Deleted: !c.Present})
+	return m.effect(Content{known && !cur.Deleted, cur.Value}, contentOf(e))
 }
 
 func (m *Map) effect(was, is Content) Effect {
@@ -63,9 +64,10 @@ func (m *Map) Edit(key []byte, c Content, wall, now int64) (crdt.Slot, Effect, e
 func (m *Map) EditAs(key []byte, c Content, version crdt.Version, now int64) (crdt.Slot, Effect, error) {
 	cur, known := m.Store.Get(key)
 	was := Content{known && !cur.Deleted, cur.Value}
-	effect := m.effect(was, c)
+	e := m.asStored(crdt.Entry{Key: key, Value: c.Value, Deleted: !c.Present, Version: version})
+	effect := m.effect(was, contentOf(e))
 	prior := m.Values.fingerprint(was)
-	slot, _, err := m.mergeChange(crdt.Entry{Key: key, Value: c.Value, Deleted: !c.Present, Version: version}, now)
+	slot, _, err := m.mergeChange(e, now)
 	if err != nil {
 		return 0, effect, err
 	}
@@ -85,7 +87,7 @@ func (m *Map) EditAs(key []byte, c Content, version crdt.Version, now int64) (cr
 	m.keys.set(slot, flagFresh)
 	m.Backlog.write(slot)
 	m.Unsettled.again(key, now)
-	if c.Present {
+	if !e.Deleted {
 		m.Conns.editQueued(slot)
 	}
 	return slot, effect, nil

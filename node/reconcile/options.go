@@ -69,6 +69,9 @@ func (m *Map) SetOptions(o Options) {
 // policy returns whether a local change to the content c is replicated, stays local or is undone.
 // slot is valid only if the store has the key, which the argument known says.
 func (m *Map) policy(c Content, slot crdt.Slot, known bool) Fate {
+	if known && m.changesOnlyInitial(c, slot) {
+		return FateStay
+	}
 	policy := m.Standby.deletes(m.options.Deletes)
 	if c.Present {
 		policy = m.options.Updates

@@ -119,7 +119,7 @@ func (m *Map) Restore(e crdt.Entry, s Standing) error {
 		}
 		s.Waiting = s.Waiting && !b.TookOver
 	}
-	if m.restored.obsolete(e, s) {
+	if m.restored.obsolete(e, s) && !m.fillsInitial() {
 		return nil
 	}
 	slot, won, err := m.Store.Merge(e)

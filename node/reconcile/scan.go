@@ -204,7 +204,7 @@ func (m *Map) scanFacts(kernel Content, slot crdt.Slot, known, importing bool) f
 		k.holds = holdsOlder
 	case m.Values.Same(kernel, entry):
 		k.holds = holdsEntry
-	case e.Deleted && m.options.SendOnly && m.policy(kernel, slot, true) != FateSpread:
+	case e.Deleted && m.options.SendOnly && m.policy(kernel, slot, true) != FateSpread, m.changesOnlyInitial(kernel, slot):
 		k.holds = holdsKnown
 	}
 	return k

@@ -263,7 +263,7 @@ func (m *Map) Busy(slot crdt.Slot) bool {
 	if m.restored.replaced() && !m.unbound {
 		return true // The kernel map was replaced, and only the first scan will show whether the new map has the key.
 	}
-	if m.Conns.needsTombstone(slot) {
+	if m.Conns.needsTombstone(slot) || m.fillsInitial() {
 		return true
 	}
 	if m.restored.mayBeUnwritten(slot) {

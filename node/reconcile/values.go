@@ -65,6 +65,8 @@ type Values struct {
 	AppendKept func(dst, value []byte) []byte
 	// HasLocalBits says that a program stores relevant bits again whenever it changes local ones.
 	HasLocalBits bool
+	// HasInitial says that some local bytes start with the writer's, see initial.go.
+	HasInitial bool
 
 	normal    func(dst, value []byte) []byte
 	steady    func(dst, value []byte) []byte

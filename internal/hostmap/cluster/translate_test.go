@@ -388,3 +388,130 @@ func TestTypesOfFile(t *testing.T) {
 		}
 	})
 }
+
+// initialHosts are three hosts with one map, whose values have 8 bytes.
+type initialHosts struct {
+	*testing.T
+	rig   *nodetest.Rig
+	hosts []*nodetest.Host
+}
+
+const (
+	whollyInitial = "value: local initial"
+	partlyInitial = "value[0:4]: local initial"
+	// pastTombstones is when the members could have collected a tombstone.
+	pastTombstones = 2 * time.Minute
+)
+
+var firstIndex = []byte{0, 0, 0, 0}
+
+func startInitial(t *testing.T, mode func(*node.Config), mapType string, options node.MapOptions) initialHosts {
+	s := initialHosts{T: t, rig: nodetest.New(t, 1, nodetest.LAN)}
+	for i := range 3 {
+		h := s.rig.HostOf(s.rig.Prepare(i, mapwatch.Shape{Type: mapType, KeyBytes: 4, ValueBytes: 8, MaxEntries: 1}))
+		mode(&h.Config)
+		h.Config.Maps[0].MapOptions = options
+		h.Config.TombstoneMinAge, h.Config.SyncInterval = 10*time.Second, 5*time.Second
+		h.Up()
+		s.hosts = append(s.hosts, h)
+	}
+	nodetest.Pass(10 * time.Second)
+	return s
+}
+
+// write is a program on the last CPU of a host. It sets the first byte of each half of the value.
+func (s initialHosts) write(host int, initial, shared byte) {
+	m := s.hosts[host].Map
+	if err := m.Write(firstIndex, []byte{initial, 0, 0, 0, shared, 0, 0, 0}, uint32(max(m.Shape().CPUs, 1)-1)); err != nil {
+		s.Fatal(err)
+	}
+}
+
+// want waits, and then compares what the last CPU of each host has with the arguments of write.
+func (s initialHosts) want(when string, wait time.Duration, want ...[2]byte) {
+	s.Helper()
+	nodetest.Pass(wait)
+	for i, h := range s.hosts {
+		var got [2]byte
+		if element, found := h.Map.Get(firstIndex); found {
+			last := h.Map.Shape().Slot(element, max(h.Map.Shape().CPUs, 1)-1)
+			got = [2]byte{last[0], last[4]}
+		}
+		if got != want[i] {
+			s.Fatalf("%s, host %d has %v, want %v", when, i, got, want[i])
+		}
+	}
+	nodetest.Until(s.T, "all are in sync", nodetest.AllGreen(s.T, s.hosts...))
+}
+
+func TestInitialBytesAloneAreSent(t *testing.T) {
+	need.Long(t)
+	for _, test := range []struct {
+		mapType string
+		perCPU  node.PerCPU
+	}{
+		{mapwatch.TypeArray, ""},
+		{mapwatch.TypePerCPUArray, node.PerCPUSame},
+		{mapwatch.TypePerCPUArray, node.PerCPUAny},
+		{mapwatch.TypePerCPUHash, node.PerCPUAny},
+	} {
+		for _, fields := range []string{whollyInitial, partlyInitial} {
+			t.Run(test.mapType+" "+string(test.perCPU)+" "+fields, func(t *testing.T) {
+				nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
+					s := startInitial(t, mode, test.mapType, node.MapOptions{Fields: fields, PerCPU: test.perCPU})
+					s.write(0, 9, 0)
+					s.want("after the first write", 5*time.Second, [2]byte{9}, [2]byte{9}, [2]byte{9})
+					s.write(0, 0, 0)
+					s.write(1, 5, 0)
+					s.want("after local changes", pastTombstones, [2]byte{}, [2]byte{5}, [2]byte{9})
+				})
+			})
+		}
+	}
+}
+
+// Programs write global variables in place, which no hook sees.
+func TestInitialBytesWrittenInPlaceAreSent(t *testing.T) {
+	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
+		s := startInitial(t, mode, mapwatch.TypeArray, node.MapOptions{Fields: "value[0:4]: local initial\nvalue[4:8]: local"})
+		add := func(at int, n uint64) {
+			if err := s.hosts[0].Map.Add(firstIndex, at, 4, n, 0); err != nil {
+				t.Fatal(err)
+			}
+		}
+		add(4, 1)
+		s.want("with only local bytes", 5*time.Second, [2]byte{0, 1}, [2]byte{}, [2]byte{})
+		add(0, 9)
+		s.want("with initial bytes", 5*time.Second, [2]byte{9, 1}, [2]byte{9}, [2]byte{9})
+	})
+}
+
+func TestInitialBytesUndoNoDelete(t *testing.T) {
+	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
+		s := startInitial(t, mode, mapwatch.TypeArray, node.MapOptions{Fields: partlyInitial})
+		s.write(0, 9, 1)
+		s.want("at first", 5*time.Second, [2]byte{9, 1}, [2]byte{9, 1}, [2]byte{9, 1})
+		s.write(0, 9, 0)
+		s.want("without replicated bytes", 5*time.Second, [2]byte{9}, [2]byte{9}, [2]byte{9})
+		s.write(0, 9, 2)
+		s.want("with new replicated bytes", 5*time.Second, [2]byte{9, 2}, [2]byte{9, 2}, [2]byte{9, 2})
+		s.write(0, 0, 0)
+		s.want("after the delete", pastTombstones, [2]byte{}, [2]byte{9}, [2]byte{9})
+		s.hosts[1].Down(false)
+		s.hosts[1].Up()
+		s.want("after a restart", pastTombstones, [2]byte{}, [2]byte{9}, [2]byte{9})
+	})
+}
+
+func TestInitialBytesLoseToReplicatedOnes(t *testing.T) {
+	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
+		s := startInitial(t, mode, mapwatch.TypeArray, node.MapOptions{Fields: partlyInitial})
+		s.rig.Net.Partition(s.rig.Addrs(0, 2), s.rig.Addrs(1))
+		s.write(0, 9, 1)
+		nodetest.Pass(5 * time.Second)
+		s.write(1, 5, 0)
+		nodetest.Pass(5 * time.Second)
+		s.rig.Net.Heal()
+		s.want("after the partition", time.Minute, [2]byte{9, 1}, [2]byte{5, 1}, [2]byte{9, 1})
+	})
+}
