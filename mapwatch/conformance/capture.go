@@ -237,7 +237,8 @@ func changesBelongToTheReceiver(t *testing.T, s Subject) {
 }
 
 // evictionsAreCaptured: each key that a full LRU hash map evicts arrives as
-// Evicted with its last value, whoever caused it. All other written keys are still there.
+// Evicted, whoever caused it, and with its last value unless that is per CPU.
+// All other written keys are still there.
 func evictionsAreCaptured(t *testing.T, s Subject) {
 	const entries = 256
 	p := s.Create(t, mapwatch.Shape{Type: s.mapType, KeyBytes: 4, ValueBytes: 4, MaxEntries: entries})
@@ -265,7 +266,9 @@ func evictionsAreCaptured(t *testing.T, s Subject) {
 	last := make(map[string][]byte)
 	for i := range 4 * entries {
 		there[string(s.key(4, i))] = true
-		last[string(s.key(4, i))] = value(4, i)
+		if !m.Shape().IsPerCPU() {
+			last[string(s.key(4, i))] = value(4, i)
+		}
 	}
 	evicted := 0
 	for _, change := range w.changes {
