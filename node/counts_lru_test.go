@@ -417,11 +417,13 @@ func TestHooksKeepCountsOfEvictedElement(t *testing.T) {
 				hosts.want(t, "at first", 300)
 				countIn(t, hosts[0], client, 20)
 				evictQuota(t, hosts[0])
+				countIn(t, hosts[0], client, 1000) // The agent never reads this element.
+				evictQuota(t, hosts[0])
 				if returnsAfter > 0 {
 					nodetest.Pass(returnsAfter)
 				}
 				countIn(t, hosts[0], client, 5)
-				hosts.want(t, "after the eviction", 325)
+				hosts.want(t, "after the evictions", 1325)
 			})
 		})
 	}

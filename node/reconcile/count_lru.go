@@ -34,11 +34,11 @@ type reading struct {
 	exchanged int64 // The latest exchange ended at this boot time.
 	evicted   bool  // The kernel has evicted the element since.
 
-	// shared has the part of the element's numbers that is in the shares, as of the latest exchange that
-	// found the element. Programs have added the rest. shared is empty if that part is unknown.
+	// shared has the part of the element's numbers that is in the shares. Programs have added the
+	// rest. shared is empty if that part is unknown.
 	shared []uint64
-	found  int64  // That exchange ended at this boot time.
-	mark   uint32 // It left this mark.
+	since  int64  // shared holds from this boot time on: that of an exchange, or of an eviction.
+	mark   uint32 // The latest exchange that found the element left this mark.
 }
 
 // noteReading updates the reading of an element after op, once this host's share is published.
@@ -53,7 +53,7 @@ func (c *Counts) noteReading(s *sum, op *mapwatch.TallyOp, how *Counting) {
 		return
 	}
 	r.shared = r.shared[:0]
-	r.found = how.Exchanged
+	r.since = how.Exchanged
 	r.mark = op.Mark
 	// With a direction, the element's numbers and the shares need not agree.
 	if op.Err != nil || how.SendOnly || how.ReceiveOnly || s.unsent != nil {
@@ -77,14 +77,16 @@ func (c *Counts) Evicted(e Eviction, last []uint64) {
 	c.Touch(e.Key)
 	s := c.sums[string(e.Key)]
 	r := s.reading
-	if r == nil || e.At <= r.found {
+	if r == nil || e.At <= r.since {
 		return
 	}
 	r.evicted = r.evicted || e.At > r.exchanged
 	if len(last) == len(r.shared) && r.mark == s.generation.mark() {
 		c.publishUnread(e, last, r)
 	}
-	r.shared = r.shared[:0]
+	// Programs count the next element from zero, and it may be evicted before any exchange finds it.
+	clear(r.shared)
+	r.since = e.At
 }
 
 // publishUnread adds to this host's share what programs have counted between an element's reading
