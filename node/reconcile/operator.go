@@ -22,7 +22,8 @@ const (
 // PreviewEdit returns the Effect that Edit would have, and changes nothing.
 func (m *Map) PreviewEdit(key []byte, c Content) Effect {
 	cur, known := m.Store.Get(key)
-	return m.effect(Content{known && !cur.Deleted, cur.Value}, c)
+	e := m.asStored(crdt.Entry{Key: key, Value: c.Value, Deleted: !c.Present})
+	return m.effect(Content{known && !cur.Deleted, cur.Value}, contentOf(e))
 }
 
 func (m *Map) effect(was, is Content) Effect {
@@ -63,9 +64,9 @@ func (m *Map) Edit(key []byte, c Content, wall, now int64) (crdt.Slot, Effect, e
 func (m *Map) EditAs(key []byte, c Content, version crdt.Version, now int64) (crdt.Slot, Effect, error) {
 	cur, known := m.Store.Get(key)
 	was := Content{known && !cur.Deleted, cur.Value}
-	effect := m.effect(was, c)
+	e := m.asStored(crdt.Entry{Key: key, Value: c.Value, Deleted: !c.Present, Version: version})
+	effect := m.effect(was, contentOf(e))
 	prior := m.Values.fingerprint(was)
-	e := crdt.Entry{Key: key, Value: c.Value, Deleted: !c.Present, Version: version}
 	if slot, found := m.Store.Find(key); found { // A script can fight as a program does.
 		m.Fights.note(slot, &e, now)
 	}
@@ -89,7 +90,7 @@ func (m *Map) EditAs(key []byte, c Content, version crdt.Version, now int64) (cr
 	m.keys.set(slot, flagFresh)
 	m.Backlog.write(slot)
 	m.Unsettled.again(key, now)
-	if c.Present {
+	if !e.Deleted {
 		m.Conns.editQueued(slot)
 	}
 	return slot, effect, nil
