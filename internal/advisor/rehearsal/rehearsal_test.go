@@ -206,7 +206,7 @@ func TestObstacles(t *testing.T) {
 		{"10 of 17 entries; 7 map acl", "add the map to the configuration", func(v *fakeView, _ *fakeMap) {
 			v.lacks, v.sizes = []string{"acl"}, map[string]int{"acl": 7, "flows": 10}
 		}},
-		{"0 of 10 entries; 10 program flows", "is an old pin", func(v *fakeView, _ *fakeMap) {
+		{"0 of 10 entries; 10 program flows", "is no old pin", func(v *fakeView, _ *fakeMap) {
 			v.findings = status.Findings{{Map: "flows", Code: status.CodeUnusedMap, Severity: finding.Harmful}}
 		}},
 		{"0 of 10 entries; 10 direction flows", "gets no entries", func(_ *fakeView, m *fakeMap) { m.Direction = option.DirectionSend }},
