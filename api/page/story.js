@@ -96,6 +96,7 @@ function kernel(e, standby) {
   const k = e.kernel;
   if (!k) return 'unknown';
   if (!e.node) return {fault: 'other', kind: 'not captured', text: `not captured yet: ${k.value_text || k.value}`, tone: 'mono worry'};
+  if (k.alike && (e.deleted || !k.present)) return {text: 'the same, except for local fields', tone: 'good'};
   if (e.deleted) return k.present ? {fault: 'other', kind: 'still there', text: `still there: ${k.value_text || k.value}`, tone: 'mono bad'} : {text: 'gone, too', tone: 'good'};
   if (!k.present) return standby ? 'waits for a takeover' : {fault: 'missing', text: 'not there', tone: 'bad'};
   return k.alike || k.value === e.value ? {text: 'the same value', tone: 'good'} : {fault: 'other', kind: 'another value', text: `another value: ${k.value_text || k.value}`, tone: 'mono bad'};

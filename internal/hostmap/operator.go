@@ -96,6 +96,15 @@ func (m *Translated) IsZero(value []byte) bool {
 	return m.absent(value)
 }
 
+// IsBare reports whether the map is an array with initial fields, and a value in shared form has no
+// replicated byte other than zero. value is empty for an absent element. m may be nil.
+func (m *Translated) IsBare(value []byte) bool {
+	if m == nil || !m.Map.Shape().IsArray() || !m.schema.Value.HasInitial() {
+		return false
+	}
+	return len(value) == 0 || m.replicatesZeros(value)
+}
+
 // Fingerprint identifies the meaning of the shared form: it returns a hash of the map's fields and
 // Subset, or "" if the map has neither. Dump files contain the hash, so its computation must not
 // change. m may be nil.

@@ -299,9 +299,11 @@ func (m *Translated) Alike(a, b []byte) bool {
 // absent reports whether the map is an array and the value, in shared form, is all zeros apart from local fields that no other
 // host starts with. Such an element counts as absent.
 func (m *Translated) absent(value []byte) bool {
-	if !m.Map.Shape().IsArray() || m.schema.Value.HasInitialBytes(value) {
-		return false
-	}
+	return m.Map.Shape().IsArray() && !m.schema.Value.HasInitialBytes(value) && m.replicatesZeros(value)
+}
+
+// replicatesZeros reports whether all replicated bytes of a value in shared form are zero.
+func (m *Translated) replicatesZeros(value []byte) bool {
 	normal := m.schema.Value.Normal(nil, value, m.Host())
 	return !slices.ContainsFunc(normal, func(b byte) bool { return b != 0 })
 }

@@ -167,7 +167,13 @@ func (p *printer) copy(key []byte, h gossip.Copy) *status.Entry {
 	}
 	if h.Kernel.Read {
 		e.Kernel = p.kernelValue(reconcile.Content{Present: h.Kernel.Present, Value: h.Kernel.Value})
-		e.Kernel.Alike = h.Known && !e.Deleted && h.Kernel.Present && p.fields.Alike(h.Entry.Value, h.Kernel.Value)
+		switch {
+		case !h.Known:
+		case !e.Deleted && h.Kernel.Present:
+			e.Kernel.Alike = p.fields.Alike(h.Entry.Value, h.Kernel.Value)
+		case !e.Deleted || h.Kernel.Present: // Initial bytes alone make an element of an array present.
+			e.Kernel.Alike = p.fields.IsBare(h.Entry.Value) && p.fields.IsBare(h.Kernel.Value)
+		}
 	}
 	return &e
 }

@@ -11,11 +11,15 @@ import (
 // with. Its entry brings them to those hosts. But they still belong to one host, so they must never
 // change a replicated byte, or undo a delete:
 //
-//   - Only a key that the store does not know gets such an entry. An element that loses its
-//     replicated bytes gets a tombstone.
+//   - A program's change of only those bytes gets an entry only if the store does not know the key.
 //   - Initial bytes outlast a delete. So the tombstone is never collected, which the size of the
 //     array bounds.
-//   - Such an entry loses to one with replicated bytes, whatever their versions are.
+//   - Such an entry loses to one with replicated bytes, whatever their versions are, unless it is a
+//     zeroing: a program has set the replicated bytes to zero, or an operator has written the entry.
+//     Only the version of a zeroing has no logical part.
+//
+// HAZARD: a zeroing that the agent publishes again gets a logical part. A host that has missed the
+// zeroing until then brings the earlier replicated bytes back.
 
 // fillsInitial reports whether the rules of this file apply.
 func (m *Map) fillsInitial() bool { return m.array && m.Values.HasInitial }
@@ -39,23 +43,32 @@ func (m *Map) changesOnlyInitial(c Content, slot crdt.Slot) bool {
 	return m.isBare(contentOf(e)) || prior == absence || prior == m.Values.fingerprint(c)
 }
 
-// asStored returns the entry for e, a change on this host.
-func (m *Map) asStored(e crdt.Entry) crdt.Entry {
-	if !m.isBare(contentOf(e)) {
-		return e
+// versionOfChange returns the version for e, which a program of this host has written.
+func (m *Map) versionOfChange(e crdt.Entry) crdt.Version {
+	if e.Deleted || !m.isBare(contentOf(e)) {
+		return e.Version
 	}
-	cur, known := m.Store.Get(e.Key)
-	if known && (cur.Deleted || !m.isBare(contentOf(cur))) {
-		e.Value = nil
-		e.Deleted = true
+	if cur, known := m.Store.Get(e.Key); known && !m.isBare(contentOf(cur)) {
+		return m.asZeroing(e.Version)
 	}
-	return e
+	if e.Version.Time.Logical == 0 {
+		e.Version.Time = e.Version.Time.Next()
+	}
+	return e.Version
 }
 
-// outranksInitial reports whether the received entry e has only initial bytes, and would replace the
-// replicated bytes of cur. It then gives cur a later version than e.
+// asZeroing returns the earliest version from v on that marks a zeroing.
+func (m *Map) asZeroing(v crdt.Version) crdt.Version {
+	if v.Time.Logical == 0 {
+		return v
+	}
+	return m.Stamps.version(v.Time.Wall+1, v.Time)
+}
+
+// outranksInitial reports whether the received entry e has only initial bytes, is no zeroing, and
+// would replace the replicated bytes of cur. It then gives cur a later version than e.
 func (m *Map) outranksInitial(cur, e crdt.Entry, now int64) bool {
-	onlyInitial := !e.Deleted && m.isBare(contentOf(e))
+	onlyInitial := !e.Deleted && e.Version.Time.Logical != 0 && m.isBare(contentOf(e))
 	if !onlyInitial || m.isBare(contentOf(cur)) || e.Compare(cur) <= 0 {
 		return false
 	}

@@ -115,7 +115,7 @@ func (m *Map) mergeChange(e crdt.Entry, now int64) (slot crdt.Slot, won bool, er
 
 // mergeLocal is mergeChange for a change by a program of this host. Expiry and the edits of operators bypass it.
 func (m *Map) mergeLocal(e crdt.Entry, now int64) (slot crdt.Slot, won bool, err error) {
-	e = m.asStored(e)
+	e.Version = m.versionOfChange(e)
 	slot, known := m.Store.Find(e.Key)
 	if known {
 		m.Fights.note(slot, &e, now)

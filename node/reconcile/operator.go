@@ -22,8 +22,7 @@ const (
 // PreviewEdit returns the Effect that Edit would have, and changes nothing.
 func (m *Map) PreviewEdit(key []byte, c Content) Effect {
 	cur, known := m.Store.Get(key)
-	e := m.asStored(crdt.Entry{Key: key, Value: c.Value, Deleted: !c.Present})
-	return m.effect(Content{known && !cur.Deleted, cur.Value}, contentOf(e))
+	return m.effect(Content{known && !cur.Deleted, cur.Value}, c)
 }
 
 func (m *Map) effect(was, is Content) Effect {
@@ -56,6 +55,9 @@ func (m *Map) Edit(key []byte, c Content, wall, now int64) (crdt.Slot, Effect, e
 	// delete and may refuse it. So the edit gets a later wall time than the entry, even if this
 	// host's clock is behind.
 	version := m.Stamps.version(max(wall, cur.Version.Time.Wall+1), cur.Version.Time)
+	if c.Present && m.isBare(c) {
+		version = m.asZeroing(version)
+	}
 	return m.EditAs(key, c, version, now)
 }
 
@@ -64,8 +66,8 @@ func (m *Map) Edit(key []byte, c Content, wall, now int64) (crdt.Slot, Effect, e
 func (m *Map) EditAs(key []byte, c Content, version crdt.Version, now int64) (crdt.Slot, Effect, error) {
 	cur, known := m.Store.Get(key)
 	was := Content{known && !cur.Deleted, cur.Value}
-	e := m.asStored(crdt.Entry{Key: key, Value: c.Value, Deleted: !c.Present, Version: version})
-	effect := m.effect(was, contentOf(e))
+	e := crdt.Entry{Key: key, Value: c.Value, Deleted: !c.Present, Version: version}
+	effect := m.effect(was, c)
 	prior := m.Values.fingerprint(was)
 	if slot, found := m.Store.Find(key); found { // A script can fight as a program does.
 		m.Fights.note(slot, &e, now)

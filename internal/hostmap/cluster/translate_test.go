@@ -515,3 +515,73 @@ func TestInitialBytesLoseToReplicatedOnes(t *testing.T) {
 		s.want("after the partition", time.Minute, [2]byte{9, 1}, [2]byte{5, 1}, [2]byte{9, 1})
 	})
 }
+
+// entry returns what a host knows of the element.
+func (s initialHosts) entry(host int) node.Entry {
+	s.Helper()
+	e, err := s.hosts[host].Node.Entry(s.Context(), s.hosts[host].Config.Maps[0].Name, firstIndex)
+	if err != nil {
+		s.Fatal(err)
+	}
+	return e
+}
+
+// put is an operator on host 0.
+func (s initialHosts) put(value string) node.WriteReport {
+	s.Helper()
+	report, err := s.hosts[0].Node.Put(s.Context(), s.hosts[0].Config.Maps[0].Name, "0x00000000", value)
+	if err != nil {
+		s.Fatal(err)
+	}
+	return report
+}
+
+func TestZeroingReplicatedBytesDeletesNothing(t *testing.T) {
+	for name, zero := range map[string]func(initialHosts){
+		"program":  func(s initialHosts) { s.write(0, 9, 0) },
+		"operator": func(s initialHosts) { s.put("0x0900000000000000") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
+				s := startInitial(t, mode, mapwatch.TypeArray, node.MapOptions{Fields: partlyInitial})
+				s.rig.Net.Partition(s.rig.Addrs(0, 1), s.rig.Addrs(2))
+				s.write(0, 9, 0)
+				nodetest.Pass(5 * time.Second)
+				s.write(1, 5, 7)
+				nodetest.Pass(5 * time.Second)
+				// Host 1 misses the change to zero, and host 2 has never had the element.
+				s.rig.Net.Partition(s.rig.Addrs(0), s.rig.Addrs(1), s.rig.Addrs(2))
+				zero(s)
+				nodetest.Pass(5 * time.Second)
+				s.rig.Net.Heal()
+				s.rig.Net.Partition(s.rig.Addrs(0, 2), s.rig.Addrs(1))
+				nodetest.Pass(time.Minute)
+				s.rig.Net.Heal()
+				nodetest.Pass(time.Minute)
+				s.want("after the partition", pastTombstones, [2]byte{9}, [2]byte{5}, [2]byte{9})
+			})
+		})
+	}
+}
+
+func TestPutOfInitialBytesAfterDelete(t *testing.T) {
+	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
+		s := startInitial(t, mode, mapwatch.TypeArray, node.MapOptions{Fields: whollyInitial})
+		s.put("0x0500000000000000")
+		s.want("at first", 5*time.Second, [2]byte{5}, [2]byte{5}, [2]byte{5})
+		s.write(1, 0, 0)
+		s.want("after a local change", 5*time.Second, [2]byte{5}, [2]byte{}, [2]byte{5})
+		if e := s.entry(1); e.Deleted || e.Kernel.Present || !e.Kernel.Alike {
+			t.Errorf("without initial bytes, the entry is %+v, and the element %+v", e, e.Kernel)
+		}
+		s.put("0x0000000000000000")
+		s.want("after the delete", 5*time.Second, [2]byte{5}, [2]byte{}, [2]byte{5})
+		if e := s.entry(0); !e.Deleted || !e.Kernel.Present || !e.Kernel.Alike {
+			t.Errorf("after the delete, the entry is %+v, and the element %+v", e, e.Kernel)
+		}
+		if report := s.put("0x0700000000000000"); report.Added != 1 {
+			t.Errorf("the report is %+v", report)
+		}
+		s.want("after the second put", pastTombstones, [2]byte{5}, [2]byte{7}, [2]byte{5})
+	})
+}
