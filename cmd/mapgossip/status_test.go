@@ -234,6 +234,16 @@ func TestStatusInterruptedInQuery(t *testing.T) {
 	}
 }
 
+func TestStatusWithoutAddress(t *testing.T) {
+	const unspecified = "0.0.0.0:7946"
+	s := api.Status{Address: unspecified, AddressFrom: "waiting for interface wg0", Members: []node.Member{{Node: "lb-1", Self: true, Addr: unspecified}}}
+	var b strings.Builder
+	writeStatus(&b, s, nil, time.Now(), detail{}, false)
+	if strings.Contains(b.String(), unspecified) || !strings.Contains(b.String(), "none (waiting for interface wg0)") {
+		t.Error(b.String())
+	}
+}
+
 // An empty cell would shift the later columns for a script.
 func TestMembersWithoutVersion(t *testing.T) {
 	var b strings.Builder

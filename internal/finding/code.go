@@ -37,7 +37,7 @@ const (
 	// quiet findings get no log line from the board, because their source logs a line of its own,
 	// or because they come and go in ordinary operation.
 	quiet
-	// waiting findings end by themselves, so they need no advice.
+	// waiting findings end by themselves, so they need no advice, unless they have a remedy.
 	waiting
 	// grave findings are logged as errors.
 	grave

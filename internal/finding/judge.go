@@ -51,7 +51,7 @@ func advice(s status.Status) []string {
 		// A status prints the evidence of these findings under its verdicts.
 		isReason := f.Severity&^status.BlocksRollout != 0 && f.Code != status.CodeHeldBack
 		switch {
-		case has(f, waiting):
+		case has(f, waiting) && f.Remedy == "":
 		case has(f, minor), isEmptyPattern && f.Notice:
 			later = append(later, f.String())
 		case isEmptyPattern && !s.Ready:

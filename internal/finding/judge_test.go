@@ -217,3 +217,10 @@ func TestOnlyFillingAdvisesToWait(t *testing.T) {
 		}
 	}
 }
+
+func TestMissingAddressBlamesNoSeed(t *testing.T) {
+	s := Judge(Facts{Stray: true, Waits: status.Findings{{Code: status.CodeNotReady, Evidence: "a text of any form"}}})
+	if len(s.Advice) != 1 || !strings.Contains(s.Advice[0], "--bind") || strings.Contains(s.Advice[0], "seed") {
+		t.Errorf("the advice is %q", s.Advice)
+	}
+}
