@@ -29,6 +29,7 @@ import (
 //     them until the kernel takes it. Only records count as changes.
 //   - The first scan of another kernel map cannot tell the age of copies. The first one that it
 //     reads becomes the entry if the store does not know the key, and is written over the others.
+//     A set of maps of which some stay needs no first scan, see copies_regroup.go.
 //
 // With Options.Apart, entries of other members are written to the fallback map, and to copies of the
 // key that are there already. No scan compares the fallback map, so that map cannot bring back a value.

@@ -20,15 +20,19 @@ func (sc *Scanner) FlushReplaced(ctx context.Context, selected func(*feature.Map
 
 // isEmptied reports whether a loader seems to empty a replaced kernel map, in which a scan has just
 // read that many elements. That is so if the map lacks most entries, or still shrinks. An empty map
-// is no sufficient test, because programs and other members go on inserting. It blocks.
+// is no sufficient test, because programs and other members go on inserting. Of several inner maps,
+// the loader may empty a single one. It blocks.
 //
 // HAZARD: a loader deletes less than half of the elements, and then pauses. They count as deleted.
 func isEmptied(ctx context.Context, lease feature.Lease, elements int) (bool, error) {
-	var entries int
-	if err := lease.Call(ctx, func() { entries, _ = lease.Map.State.Store.Len() }); err != nil {
+	var entries, copies int
+	if err := lease.Call(ctx, func() {
+		entries, _ = lease.Map.State.Store.Len()
+		copies = max(lease.Map.State.FullCopies, 1)
+	}); err != nil {
 		return false, err
 	}
-	if 2*elements < entries {
+	if missing := copies*entries - elements; 2*missing > entries {
 		return true, nil
 	}
 	select {
