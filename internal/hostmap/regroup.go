@@ -1,7 +1,6 @@
 package hostmap
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -25,7 +24,7 @@ var errTooLarge = fmt.Errorf("the new inner maps take more than %d elements", re
 //
 // If Regroup returns false, r is unchanged, and next needs a first scan. The error then says why,
 // unless no inner map stays.
-func Regroup(ctx context.Context, old, next Map, r *reconcile.Map, sendOnly bool) (bool, error) {
+func Regroup(ctx context.Context, old, next Map, r *reconcile.Map) (bool, error) {
 	from, _ := old.(*Copies)
 	to, _ := next.(*Copies)
 	if from == nil || to == nil {
@@ -33,7 +32,7 @@ func Regroup(ctx context.Context, old, next Map, r *reconcile.Map, sendOnly bool
 	}
 	var indexes []int
 	for _, one := range from.Watched() {
-		indexes = append(indexes, slices.IndexFunc(to.Watched(), func(m mapwatch.Map) bool { return m.Shape().ID == one.Shape().ID }))
+		indexes = append(indexes, slices.IndexFunc(to.Watched(), func(m mapwatch.Map) bool { return isSameMap(m, one) }))
 	}
 	var added []Map
 	for index, one := range to.shared {
@@ -41,17 +40,19 @@ func Regroup(ctx context.Context, old, next Map, r *reconcile.Map, sendOnly bool
 			added = append(added, one)
 		}
 	}
-	switch entries, _ := r.Store.Len(); {
+	entries, _ := r.Store.Len()
+	switch {
 	case len(added) == len(to.shared):
 		return false, nil
-	case len(to.others) > 0:
-		return false, errors.New("the map has the option into")
+	case !slices.EqualFunc(from.into.maps, to.into.maps, isSameMap):
+		return false, errors.New("the fallback maps have changed")
 	case to.Fields().HasNames() || to.Fields().Numbers() > 0:
 		return false, errors.New("the map has counters, or fields that are translated by name")
-	case sendOnly && len(added) > 0:
-		return false, errors.New("the agent does not write to the map")
-	case entries*len(added) > regroupLimit:
+	case len(to.others) == 0 && entries*len(added) > regroupLimit:
 		return false, errTooLarge
+	}
+	if err := r.CheckRegroup(len(added) > 0); err != nil {
+		return false, err
 	}
 	for _, one := range added {
 		if err := fill(ctx, one, r, regroupLimit/len(added)); err != nil {
@@ -62,17 +63,19 @@ func Regroup(ctx context.Context, old, next Map, r *reconcile.Map, sendOnly bool
 	return true, nil
 }
 
+func isSameMap(a, b mapwatch.Map) bool { return a.Shape().ID == b.Shape().ID }
+
 // fill makes a new inner map agree with the entries of r. An element without an entry stays, and
 // the next scan replicates it. fill gives up if the map has more than limit elements.
 func fill(ctx context.Context, m Map, r *reconcile.Map, limit int) error {
-	var deletes []mapwatch.Op
+	var corrections []mapwatch.Op
 	err := m.Scan(ctx, func(keys, _ []byte, n int) error {
 		if limit -= n; limit < 0 {
 			return errTooLarge
 		}
 		for key := range slices.Chunk(keys, m.Shape().KeyBytes) {
-			if r.Excludes(key) {
-				deletes = append(deletes, mapwatch.Op{Key: bytes.Clone(key), Delete: true})
+			if op, needed := r.Correction(key); needed {
+				corrections = append(corrections, op)
 			}
 		}
 		return nil
@@ -80,12 +83,12 @@ func fill(ctx context.Context, m Map, r *reconcile.Map, limit int) error {
 	if err != nil {
 		return err
 	}
-	if err := applyAll(m, deletes); err != nil {
+	if err := applyAll(m, corrections); err != nil {
 		return err
 	}
 	var updates []mapwatch.Op
-	for e := range r.WrittenEntries() {
-		updates = append(updates, mapwatch.Op{Key: e.Key, Value: e.Value})
+	for op := range r.FillWrites() {
+		updates = append(updates, op)
 		if len(updates) < regroupBatch {
 			continue
 		}

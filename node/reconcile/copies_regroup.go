@@ -1,31 +1,56 @@
 package reconcile
 
 import (
+	"errors"
 	"iter"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
 // The set of kernel maps that hold the copies can change while some of them stay. The caller then
 // makes each new map hold what the others had when the Map last compared them, and calls Regroup.
 // Every difference that a scan finds afterwards is a program's change, as it was before.
 
-// WrittenEntries returns the entries that a new map must get. Their memory belongs to the store.
-func (m *Map) WrittenEntries() iter.Seq[crdt.Entry] {
-	return func(yield func(crdt.Entry) bool) {
+// CheckRegroup returns an error if the options rule Regroup out. adds says whether there is a new map.
+func (m *Map) CheckRegroup(adds bool) error {
+	switch {
+	case m.options.SendOnly && adds:
+		return errors.New("the agent does not write to the map")
+	case m.options.Apart && m.options.EvictDeletes:
+		return errors.New("the elements of a removed map would count as deleted")
+	}
+	return nil
+}
+
+// FillWrites returns the writes of the entries that a new map must get. With Options.Apart there
+// are none, because programs find the entries in the fallback map. The memory belongs to the store.
+func (m *Map) FillWrites() iter.Seq[mapwatch.Op] {
+	return func(yield func(mapwatch.Op) bool) {
+		if m.options.Apart {
+			return
+		}
 		for slot := range m.Store.Slots() {
-			if e, _ := m.Store.At(slot); m.isWritten(slot) && !yield(e) {
+			if e, _ := m.Store.At(slot); m.isWritten(slot) && !yield(mapwatch.Op{Key: e.Key, Value: e.Value}) {
 				return
 			}
 		}
 	}
 }
 
-// Excludes reports whether a new map must not have a key: its entry is a tombstone, or waits to be
-// written to all maps.
-func (m *Map) Excludes(key []byte) bool {
+// Correction returns the write that an element of a new map needs besides FillWrites, if any. The
+// element is deleted if its entry is a tombstone, or has yet to be written to all maps. The memory
+// belongs to the store.
+func (m *Map) Correction(key []byte) (mapwatch.Op, bool) {
 	slot, known := m.Store.Find(key)
-	return known && !m.isWritten(slot)
+	if !known {
+		return mapwatch.Op{}, false
+	}
+	e, _ := m.Store.At(slot)
+	if m.options.Apart && !e.Deleted && !m.Backlog.HoldsBack(slot) {
+		return mapwatch.Op{Key: e.Key, Value: e.Value}, true
+	}
+	return mapwatch.Op{Key: e.Key, Delete: true}, !m.isWritten(slot)
 }
 
 // isWritten reports whether the entry in slot is live, and the kernel has had it.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
@@ -155,5 +156,48 @@ func TestEvictedCopyIsNoDeleteAfterRemoval(t *testing.T) {
 		nodetest.Pass(10 * time.Minute)
 		useInner(a, []int{1})
 		wantCopies(t, 1, 5, b)
+	})
+}
+
+// TestStayingInnerMapKeepsChangesWithInto swaps one watched map, while the fallback maps stay.
+func TestStayingInnerMapKeepsChangesWithInto(t *testing.T) {
+	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
+		const changed, steps = 100, 60
+		r := nodetest.New(t, 0, nodetest.LAN)
+		a, b := r.AddBalancer(0, true), r.AddBalancer(1, true)
+		for _, h := range []*nodetest.Balancer{a, b} {
+			mode(&h.Config)
+			h.Up()
+		}
+		nodetest.Pass(10 * time.Second)
+		for i := range steps {
+			a.Set(t, 1, changed+i, 5)
+		}
+		a.Set(t, 0, 1, 5)
+		a.Set(t, 0, 2, 5)
+		b.Set(t, 0, 3, 5)
+		wantCopies(t, 3, 5, a, b)
+
+		a.Own[0] = a.Kernel.AddMap(mapwatch.Shape{Target: "/nowhere/new", Type: mapwatch.TypeLRUHash, ValueBytes: 8, MaxEntries: 1000})
+		for key := 2; key <= 4; key++ {
+			a.Set(t, 0, key, 9)
+		}
+		a.Kernel.SetInner(nodetest.OwnPin, a.Own[:]...)
+		for i := range steps {
+			if err := a.Own[1].Poke(nodetest.Number(changed+i), nodetest.Half(6)); err != nil {
+				t.Fatal(err)
+			}
+			nodetest.Pass(70 * time.Millisecond << (i / 30 * 3))
+		}
+		for key, value := range []int{0, 5, 5, 5, 9} {
+			wantCopies(t, key, value, a, b)
+		}
+		for i := range steps {
+			wantInUse(t, a, []int{0, 1, 2}, changed+i, 6)
+			wantInUse(t, b, []int{0, 1, 2}, changed+i, 6)
+		}
+		if _, filled := a.Own[0].Get(nodetest.Number(1)); filled {
+			t.Error("the new watched map got an entry that programs find in the fallback map")
+		}
 	})
 }
