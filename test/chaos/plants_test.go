@@ -124,8 +124,8 @@ var chaosPlants = []chaosPlant{
 	{
 		name:  "an element whose entry expired is deleted although it is in use",
 		file:  "../../node/reconcile/conn_use.go",
-		old:   "return seen != u.shows(kernel) &&",
-		new:   "return false && seen != u.shows(kernel) &&",
+		old:   "return u.keys.seen(slot) != u.shows(kernel) &&",
+		new:   "return false && u.keys.seen(slot) != u.shows(kernel) &&",
 		story: "forgotten-while-in-use.txt",
 		rule:  "flow lost",
 	},
