@@ -347,6 +347,35 @@ func TestFloodLeavesNoCounts(t *testing.T) {
 	})
 }
 
+// Each renewal is sent again and evicts another element, so keys that have counted once must get none.
+func TestFloodWithCountsIsNotRenewed(t *testing.T) {
+	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
+		hosts := startLRUQuota(t, 1, mapwatch.TypeLRUHash, mode)
+		capacity := hosts[0].Map.Shape().MaxEntries
+		keys := 6 * capacity
+		for key := range keys {
+			countIn(t, hosts[0], key, 1)
+			// The real kernel takes the agent's exchange for a use, and so keeps some elements longer than newer ones.
+			for _, l := range hosts {
+				for earlier := max(key-2*capacity, 0); earlier < key; earlier++ {
+					if earlier%4 == 0 {
+						l.Map.Use(countedKey(earlier))
+					}
+				}
+			}
+			nodetest.Pass(250 * time.Millisecond)
+		}
+		nodetest.Pass(time.Minute)
+		renewed := 0
+		for _, l := range hosts {
+			renewed += int(l.Binding("flows").State.Counters.Refreshed)
+		}
+		if renewed > keys/10 {
+			t.Errorf("%d renewals for %d keys", renewed, keys)
+		}
+	})
+}
+
 func TestPlainCountInLRUMapIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := prepareCounting(nodetest.New(t, 1, simnet.Link{}), 0, mapwatch.TypeLRUHash)
