@@ -271,7 +271,7 @@ func TestFightIsReportedUntilItsRemedy(t *testing.T) {
 		{"local deletes", 1, absent, "'events: update'", node.MapOptions{Events: node.EventsUpdate}, false},
 		{"purges", 60, absent, "'deletes: newest'", node.MapOptions{Deletes: node.DeletesNewest}, true},
 		{"one value", 1, 2, "'direction: receive'", node.MapOptions{Direction: node.DirectionReceive}, false},
-		{"local values", 1, 2, "'local'", node.MapOptions{Fields: "value[4:8]: local"}, true},
+		{"local values", 1, 2, "'local initial'", node.MapOptions{Fields: "value[4:8]: local initial"}, true},
 	} {
 		withCaptures(t, test.name, func(t *testing.T, mode mapwatch.Mode) {
 			hosts := listHosts(t, 3, mapwatch.Shape{}, func(c *node.Config) { c.Capture = mode })
