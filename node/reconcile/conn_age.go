@@ -144,8 +144,12 @@ func (cs *Conns) refresh(slot crdt.Slot, e crdt.Entry, kernel Content, at, wall,
 	version := m.Stamps.ofUse(e, kernel, seenAt, wall)
 	m.Numbers.keepNames(slot, kernel)
 	e.Value = kernel.Value
+	wasRecheck := m.Rechecks.touched.has(slot)
 	if !m.renew(slot, e, version, now) {
 		return
+	}
+	if !wasRecheck { // The entry's state is as it was, so only a regular scan must compare it again.
+		m.Rechecks.touched.remove(slot)
 	}
 	m.out.used(slot, e.Version.Member != m.member)
 	// A clock change (Map.ClocksMoved) may have marked the entry as differing from its element. They are equal again.

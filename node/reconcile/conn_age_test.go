@@ -94,6 +94,31 @@ func TestRefresh(t *testing.T) {
 	}
 }
 
+// TestRefreshIsNoRecheck checks that a refresh leaves its key to the next regular scan, unless a write has made the key a recheck.
+func TestRefreshIsNoRecheck(t *testing.T) {
+	for want := range 2 {
+		m := newAgingMap()
+		e := remoteEntry(1, agingStart-int64(20*time.Second))
+		e.Value = number(0)
+		if _, won, err := m.Receive(e, "other", false, agingStart); err != nil || !won {
+			t.Fatal(won, err)
+		}
+		m.BeginChangeScan(agingStart, nil, ChangeScan{})
+		m.apply(agingStart)
+		if want == 0 { // This scan takes the write's recheck.
+			m.BeginChangeScan(agingStart+2, nil, ChangeScan{})
+		}
+		later := agingStart + int64(20*time.Second)
+		m.scan(number(1), number(7), later, later)
+		if m.Counters.Refreshed != 1 || m.Rechecks.Len() != want {
+			t.Errorf("%d refreshes leave %d rechecks, want %d", m.Counters.Refreshed, m.Rechecks.Len(), want)
+		}
+		if keys, _ := m.NextRechecks(m.BeginChangeScan(later, nil, ChangeScan{})); !bytes.Equal(keys, number(1)) {
+			t.Errorf("the next regular scan compares the keys %x", keys)
+		}
+	}
+}
+
 // TestRefreshOfOthersIsWritten checks that another member's newer time reaches the kernel map, even if a lookup precedes the
 // write and finds the other bytes equal. Otherwise the next scan would take the older time for a use on this host.
 func TestRefreshOfOthersIsWritten(t *testing.T) {
