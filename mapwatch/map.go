@@ -37,6 +37,9 @@ type hostMap struct {
 	noBatch     atomic.Bool
 	noReadBatch atomic.Bool
 
+	measureTrie      sync.Once
+	trieElementBytes uint64 // trieElementBytes is the result of measureTrieElement.
+
 	// inPlace is nil if InPlace was not called, or returned noInPlace.
 	inPlace   *inPlace
 	noInPlace error

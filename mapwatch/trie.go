@@ -9,6 +9,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
@@ -132,16 +133,13 @@ func (m *hostMap) scanTrie(ctx context.Context, fn func(keys, values []byte, n i
 	s := m.shape
 	size := m.chunkSize()
 	first, second := newTrieChunk(s, size), newTrieChunk(s, size)
-	budget := 16 * (s.MaxEntries + size)
+	budget := m.trieBudget()
 	keys, values := make([]byte, 0, 2*size*s.KeyBytes), make([]byte, 0, 2*size*s.ValueBytes)
 	var last []byte // the last key that was passed; nil: none
 	for {
 		for _, chunk := range []*trieChunk{first, second} {
-			if err := ctx.Err(); err != nil {
-				return fmt.Errorf("scan map %s: %w", s.Target, err)
-			}
-			if err := m.readTrie(chunk, last, &budget); err != nil {
-				return m.explainLocking("scan", err)
+			if err := m.readTrie(ctx, chunk, last, &budget); err != nil {
+				return err
 			}
 		}
 		keys, values = keys[:0], values[:0]
@@ -189,6 +187,74 @@ func (m *hostMap) scanTrie(ctx context.Context, fn func(keys, values []byte, n i
 		}
 	}
 }
+
+// HasLen implements Skimmer. The kernel reports the memory of a trie as a multiple of its number of
+// elements (trie_mem_usage in kernel/bpf/lpm_trie.c).
+func (m *hostMap) HasLen(elements int) bool {
+	if m.shape.Type != TypeLPMTrie {
+		return false
+	}
+	m.measureTrie.Do(func() { m.trieElementBytes = measureTrieElement(m.shape) })
+	want := uint64(elements) * m.trieElementBytes
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	return want > 0 && !m.closed && reportedBytes(m.m) == want
+}
+
+// measureTrieElement returns the memory that the kernel reports for each element of a trie, which
+// differs between versions. It returns 0 if this process may not create a trie, and before Linux 6.4,
+// where the report does not follow the number of elements.
+func measureTrieElement(s Shape) uint64 {
+	m, err := ebpf.NewMap(&ebpf.MapSpec{
+		Type: ebpf.LPMTrie, KeySize: uint32(s.KeyBytes), ValueSize: uint32(s.ValueBytes), MaxEntries: 1, Flags: unix.BPF_F_NO_PREALLOC,
+	})
+	if err != nil {
+		return 0
+	}
+	defer m.Close()
+	if reportedBytes(m) != 0 {
+		return 0
+	}
+	if err := m.Put(make([]byte, s.KeyBytes), make([]byte, s.ValueBytes)); err != nil {
+		return 0
+	}
+	return reportedBytes(m)
+}
+
+// reportedBytes returns the memory that the kernel reports for a map, or 0 after an error.
+func reportedBytes(m *ebpf.Map) uint64 {
+	info, err := m.Info()
+	if err != nil {
+		return 0
+	}
+	memory, _ := info.Memlock()
+	return memory
+}
+
+// Skim implements Skimmer. It is scanTrie with only the first reading.
+func (m *hostMap) Skim(ctx context.Context, fn func(keys, values []byte, n int) error) error {
+	s := m.shape
+	c := newTrieChunk(s, m.chunkSize())
+	budget := m.trieBudget()
+	var last []byte
+	for !c.ended {
+		if err := m.readTrie(ctx, c, last, &budget); err != nil {
+			return err
+		}
+		keys := c.keys[:c.n*s.KeyBytes]
+		for key := range slices.Chunk(keys, s.KeyBytes) {
+			last = append(last[:0], key...)
+			s.Canonicalize(key)
+		}
+		if err := fn(keys, c.values[:c.n*s.ValueBytes], c.n); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// trieBudget returns how many elements a scan reads at most, if the kernel's walk keeps starting over.
+func (m *hostMap) trieBudget() int { return 16 * (m.shape.MaxEntries + m.chunkSize()) }
 
 // trieChunk is a part of a trie, in the order of comparePrefixes.
 type trieChunk struct {
@@ -248,7 +314,10 @@ func (c *trieChunk) keep(n int, last []byte) {
 // readTrie fills c with elements after last: at least one, or the end. Each
 // element that it reads takes one from budget; without budget it returns
 // errUnstable.
-func (m *hostMap) readTrie(c *trieChunk, last []byte, budget *int) error {
+func (m *hostMap) readTrie(ctx context.Context, c *trieChunk, last []byte, budget *int) error {
+	if err := ctx.Err(); err != nil {
+		return fmt.Errorf("scan map %s: %w", m.shape.Target, err)
+	}
 	size := len(c.keys) / m.shape.KeyBytes
 	in := last
 	c.n, c.at, c.ended = 0, 0, false
@@ -259,7 +328,7 @@ func (m *hostMap) readTrie(c *trieChunk, last []byte, budget *int) error {
 			in = c.in
 		}
 		if *budget -= max(n, 1); *budget < 0 {
-			return errUnstable
+			return m.explainLocking("scan", errUnstable)
 		}
 		c.keep(n, last)
 		switch {
@@ -271,7 +340,7 @@ func (m *hostMap) readTrie(c *trieChunk, last []byte, budget *int) error {
 			pauseBusy(tries)
 			tries++
 		default:
-			return err
+			return m.explainLocking("scan", err)
 		}
 	}
 	return nil

@@ -22,6 +22,13 @@ type batches struct {
 func (b *batches) update(f filter, apply func(*mark)) { f.update(b.marks, apply) }
 
 func (b *batches) read(ctx context.Context, p *pass) error {
+	// A skim that finds a difference is wasted, so only a quiet map gets one.
+	if p.skimmer != nil && p.quiet {
+		if unchanged, err := b.skim(ctx, p); unchanged || err != nil {
+			return err
+		}
+	}
+	p.quiet = true
 	left, valueBytes := b.len, p.shape.ElementBytes() // left counts the previous read's marks.
 	err := p.kernel.Scan(ctx, func(keys, values []byte, n int) error {
 		for i := range n {

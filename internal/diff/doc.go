@@ -8,6 +8,9 @@
 //	batches.go  by the kernel's batch reads, which work for every map
 //	pages.go    from the memory of a preallocated hash map, with a lookup for each change
 //
+// A batch read of a trie reads each element twice. So a quiet trie is first skimmed (skim.go): if one
+// reading and the kernel's count both match the previous read, nothing has changed.
+//
 // Parts names the bits of a value whose changes never matter, and those whose changes a read may
 // hide. Neither kind of change costs a lookup.
 //

@@ -11,6 +11,11 @@ const (
 	markFlags   = markKnown | markHidden | markDoubted
 )
 
+// settledAt reports whether a read has nothing to do for an element whose value has this hash.
+func (m *mark) settledAt(value uint32) bool {
+	return value == m.value && m.state&(markHidden|markDoubted) == 0
+}
+
 // forget makes the mark match no value.
 func (m *mark) forget() {
 	m.value = 0
@@ -18,6 +23,8 @@ func (m *mark) forget() {
 }
 
 func (m *mark) doubt() { m.state |= markDoubted }
+
+func (m *mark) dropHidden() { m.state &^= markHidden }
 
 // filter is a Bloom filter with one bit for each hash. Its length is a power of two.
 type filter []uint64

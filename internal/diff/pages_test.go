@@ -3,6 +3,7 @@
 package diff
 
 import (
+	"encoding/binary"
 	"math/rand/v2"
 	"path/filepath"
 	"slices"
@@ -13,6 +14,7 @@ import (
 	"github.com/cilium/ebpf/rlimit"
 	"golang.org/x/sys/unix"
 
+	"github.com/mapgossip/mapgossip/internal/cputime"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/seed"
@@ -39,16 +41,21 @@ func longValue(n uint64) []byte { return slices.Repeat(word(n), 8) }
 
 // openFull returns a full kernel map that a Scan has read.
 func openFull(t testing.TB, spec ebpf.MapSpec, elements uint64) (*ebpf.Map, mapwatch.Map) {
+	spec.KeySize, spec.ValueSize, spec.MaxEntries = 13, 64, uint32(elements)
+	return openFilled(t, spec, longKey, longValue(1))
+}
+
+// openFilled is openFull for any keys.
+func openFilled(t testing.TB, spec ebpf.MapSpec, key func(n uint64) []byte, value []byte) (*ebpf.Map, mapwatch.Map) {
 	need.Root(t)
 	must(t, rlimit.RemoveMemlock())
 	pin := filepath.Join(need.BPFFS(t), "flows")
-	spec.KeySize, spec.ValueSize, spec.MaxEntries = 13, 64, uint32(elements)
 	written, err := ebpf.NewMap(&spec)
 	must(t, err)
 	t.Cleanup(func() { written.Close() })
 	must(t, written.Pin(pin))
-	for key := range elements {
-		must(t, written.Put(longKey(key), longValue(1)))
+	for n := range uint64(spec.MaxEntries) {
+		must(t, written.Put(key(n), value))
 	}
 	host, err := mapwatch.OpenHost()
 	must(t, err)
@@ -98,6 +105,71 @@ func TestReadsFollowKernelMaps(t *testing.T) {
 			}
 		})
 	}
+}
+
+// prefixKey returns the key of an IPv4 network with 24 bits. The byte after them is not canonical.
+func prefixKey(n uint64) []byte {
+	return binary.BigEndian.AppendUint32(binary.NativeEndian.AppendUint32(nil, 24), uint32(n*19<<8+1))
+}
+
+func openTrie(t testing.TB, prefixes uint32) (*ebpf.Map, mapwatch.Map) {
+	spec := ebpf.MapSpec{Type: ebpf.LPMTrie, Flags: unix.BPF_F_NO_PREALLOC, KeySize: 8, ValueSize: 8, MaxEntries: prefixes}
+	return openFilled(t, spec, prefixKey, word(1))
+}
+
+// TestReadsFollowKernelTrie makes each kind of change after quiet reads.
+func TestReadsFollowKernelTrie(t *testing.T) {
+	const prefixes = 5000 // A skim takes two chunks.
+	written, m := openTrie(t, prefixes)
+	r := newMirror(t, m)
+	for _, change := range []func(){
+		func() { must(t, written.Delete(prefixKey(7))) },
+		func() { must(t, written.Put(prefixKey(prefixes-1), word(2))) },
+		func() { // The count stays the same.
+			must(t, written.Delete(prefixKey(8)))
+			must(t, written.Put(prefixKey(7), word(1)))
+		},
+		func() { must(t, written.Put(prefixKey(prefixes), word(1))) },
+	} {
+		r.follow(false)
+		r.follow(false)
+		change()
+		r.check(false)
+	}
+}
+
+func TestSkimConfirmsKernelTrie(t *testing.T) {
+	need.Kernel(t, 6, 4)
+	const prefixes = 5000
+	_, m := openTrie(t, prefixes)
+	r := newMirror(t, m)
+	r.follow(false)
+	unchanged, err := r.previous.(*batches).skim(t.Context(), &pass{Reader: r.Reader, fn: discard})
+	must(t, err)
+	if !unchanged {
+		t.Error("a skim does not confirm the quiet trie")
+	}
+	if r.skimmer.HasLen(prefixes-1) || r.skimmer.HasLen(prefixes+1) {
+		t.Error("the kernel confirms a wrong count")
+	}
+}
+
+// BenchmarkReadQuietTrie compares a read that finds no change with a bare Scan.
+func BenchmarkReadQuietTrie(b *testing.B) {
+	_, m := openTrie(b, 300_000)
+	r := NewReader(m, Parts{})
+	read := func() {
+		_, err := r.Read(b.Context(), false, discard)
+		must(b, err)
+	}
+	read()
+	read()
+	var bare, quiet time.Duration
+	for b.Loop() {
+		bare += cputime.Stopwatch(cputime.OnThread).Measure(func() { must(b, m.Scan(b.Context(), discard)) })
+		quiet += cputime.Stopwatch(cputime.OnThread).Measure(read)
+	}
+	b.ReportMetric(float64(quiet)/float64(bare), "scans/op")
 }
 
 // BenchmarkRead compares a read that finds one change with a bare batch read.

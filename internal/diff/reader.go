@@ -4,14 +4,15 @@ import (
 	"context"
 	"errors"
 	"hash/maphash"
+	"math"
 	"math/bits"
 
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
 // Each change in a page costs a lookup. So a Reader turns to batches if more than one in busyShare
-// elements changes between two reads, and back to pages at less than one in quietShare. The gap
-// keeps it from alternating, because the first read of either kind passes all elements.
+// elements needs a lookup in two reads in a row, and back to pages at less than one in quietShare.
+// The first read of either kind passes all elements, so a turn costs more than a single burst does.
 const busyShare, quietShare = 4, 16
 
 // Reader reads the changes of one kernel map. It is not safe for concurrent use, and is useless
@@ -22,10 +23,14 @@ type Reader struct {
 	parts  Parts
 	seed   maphash.Seed
 
+	skimmer mapwatch.Skimmer // skimmer may be nil.
+	quiet   bool             // Since the latest read began, no mark was forgotten, doubted or outdated.
+
 	memory   memoryMap // memory is nil if the map's memory cannot serve.
 	previous source    // previous is nil before the first read.
 	elements int       // The latest read that passed all elements, or used batches, found this many.
-	busy     bool
+	hidden   int       // This many elements have a change that a read has hidden.
+	bursts   int       // This many reads in a row have had too many changes for pages.
 
 	forgotten []uint32 // forgotten has the hashes of the keys that Forget got since the last read.
 	doubted   []uint32 // doubted has those of the keys that Doubt got.
@@ -59,6 +64,7 @@ type Parts struct {
 func NewReader(kernel mapwatch.Scanner, parts Parts) *Reader {
 	r := &Reader{kernel: kernel, shape: kernel.Shape(), parts: parts, seed: maphash.MakeSeed()}
 	r.memory, _ = kernel.(memoryMap)
+	r.skimmer, _ = kernel.(mapwatch.Skimmer)
 	return r
 }
 
@@ -96,6 +102,7 @@ func (r *Reader) Read(ctx context.Context, stateOnly bool, fn func(keys, values 
 	r.updateMarks(r.forgotten, (*mark).forget)
 	r.doubted = nil
 	r.forgotten = nil
+	r.hidden = 0
 	err := r.previous.read(ctx, p)
 	if r.memory != nil && errors.Is(err, mapwatch.ErrUnsupported) {
 		r.memory = nil
@@ -105,15 +112,39 @@ func (r *Reader) Read(ctx context.Context, stateOnly bool, fn func(keys, values 
 		r.memory = nil // Lookups hide a part of the values, such as a bpf_timer.
 	}
 	if !p.All {
-		r.busy = p.changed > r.elements/busyShare || r.busy && p.changed > r.elements/quietShare
+		r.noteChanges(p.changed)
 	}
 	return p.Result, err
 }
 
+// noteChanges takes the number of elements that a read had to pass.
+func (r *Reader) noteChanges(changed int) {
+	switch {
+	case changed > r.elements/busyShare:
+		r.bursts++
+	case !r.busy() || changed <= r.elements/quietShare:
+		r.bursts = 0
+	}
+}
+
+func (r *Reader) busy() bool { return r.bursts > 1 }
+
+// HidesMany reports whether so many changes are hidden that a read without stateOnly would cost
+// about as much as a comparison of the whole map.
+func (r *Reader) HidesMany() bool { return r.hidden > r.elements/busyShare }
+
+// DropHidden makes later reads omit the changes that are hidden so far. The caller must then
+// compare the whole map.
+func (r *Reader) DropHidden() {
+	if r.hidden > 0 {
+		r.previous.update(filter{math.MaxUint64}, (*mark).dropHidden)
+		r.hidden = 0
+	}
+}
+
 // selectSource chooses the source of the next read, and reports whether it is a new one.
 func (r *Reader) selectSource() bool {
-	r.busy = r.busy || len(r.forgotten) > r.elements/busyShare
-	wantsPages := r.memory != nil && !r.busy && r.memory.ScansMemory()
+	wantsPages := r.memory != nil && !r.busy() && r.memory.ScansMemory()
 	switch _, hasPages := r.previous.(*pages); {
 	case r.previous != nil && hasPages == wantsPages:
 		return false
@@ -131,6 +162,7 @@ func (r *Reader) updateMarks(hashes []uint32, f func(*mark)) {
 	if len(hashes) == 0 {
 		return
 	}
+	r.quiet = false
 	if words := 1 << bits.Len(uint(r.elements/4)); words != len(r.filter) {
 		r.filter = make(filter, words)
 	}
@@ -152,7 +184,7 @@ type pass struct {
 
 	keys, values []byte // These elements wait for flush.
 	copied       []byte // copied is memory for blanked.
-	changed      int    // This many elements need a lookup, in this read or in a later one.
+	changed      int    // This many elements need a lookup.
 	counted      int    // Parts.Counted has got this many without a lookup.
 	unconfirmed  int    // For this many, a lookup has returned another value than the memory had.
 }
@@ -184,10 +216,11 @@ func (p *pass) stateHash(value []byte, salt uint32) uint32 {
 // change instead, mustPass notes that in the element's mark.
 func (p *pass) mustPass(m *mark, key, value []byte, salt uint32) bool {
 	hash := p.hash(value) + salt
-	changed := hash != m.value
-	if !changed && m.state&(markHidden|markDoubted) == 0 {
+	if m.settledAt(hash) {
 		return false
 	}
+	p.quiet = false
+	changed := hash != m.value
 	hasNews := changed || m.state&markHidden != 0
 	mayHide := p.stateOnly && m.state&markKnown != 0
 	if hasNews && !mayHide {
@@ -207,7 +240,7 @@ func (p *pass) mustPass(m *mark, key, value []byte, salt uint32) bool {
 	}
 	if hasNews && !p.parts.StateOnly { // A later read passes the element.
 		m.state |= markHidden
-		p.changed++
+		p.hidden++
 	}
 	return false
 }

@@ -166,6 +166,7 @@ func bothSources(t *testing.T, test func(*testing.T, *table, *mirror)) {
 func TestReadsFollowTheMap(t *testing.T) {
 	bothSources(t, func(t *testing.T, m *table, r *mirror) {
 		random := rand.New(rand.NewPCG(seed.Base(), 0))
+		last := maps.Clone(r.known) // last is the map as it was at the latest read.
 		for range 500 {
 			for range 1 << random.IntN(9) {
 				switch key, value, kind := random.Uint64N(600), random.Uint64N(2)<<32+random.Uint64N(2), random.IntN(2000); {
@@ -184,7 +185,19 @@ func TestReadsFollowTheMap(t *testing.T) {
 					m.poke(key, value)
 				}
 			}
+			if random.IntN(10) == 0 { // The caller compares the whole map.
+				r.DropHidden()
+				clear(r.known)
+				_ = m.Scan(t.Context(), r.known.add)
+				for key := range 600 { // Like the store, it has the keys rechecked at which it has learned something.
+					if i, has := m.at[uint64(key)]; !has || !bytes.Equal(last[string(word(uint64(key)))], word(m.elements[i].Value)) {
+						r.Forget(word(uint64(key)))
+					}
+				}
+			}
 			r.check(random.IntN(2) == 0)
+			clear(last)
+			_ = m.Scan(t.Context(), last.add)
 		}
 	})
 }
@@ -229,6 +242,7 @@ func TestDeleteOfMovingKeys(t *testing.T) {
 	})
 }
 
+// TestBusyMapNeedsNoLookups allows lookups in the two reads that show that the map stays busy.
 func TestBusyMapNeedsNoLookups(t *testing.T) {
 	bothSources(t, func(t *testing.T, m *table, r *mirror) {
 		for round := range uint64(5) {
@@ -236,7 +250,7 @@ func TestBusyMapNeedsNoLookups(t *testing.T) {
 				m.poke(key, 2+round)
 			}
 			m.lookups = 0
-			if r.check(false); round > 0 && m.lookups > 0 {
+			if r.check(false); round > 1 && m.lookups > 0 {
 				t.Errorf("read %d of a busy map has made %d lookups", round, m.lookups)
 			}
 		}
@@ -244,6 +258,52 @@ func TestBusyMapNeedsNoLookups(t *testing.T) {
 		r.check(false)
 		if _, hasPages := r.previous.(*pages); hasPages != m.hasMemory {
 			t.Errorf("the quiet map is read by %T", r.previous)
+		}
+	})
+}
+
+// TestBusyTimesKeepTheSource changes all times before each read. Neither those changes, nor a single
+// read that passes them, nor a single burst of forgotten keys starts the Reader anew.
+func TestBusyTimesKeepTheSource(t *testing.T) {
+	bothSources(t, func(t *testing.T, m *table, r *mirror) {
+		source := r.previous
+		for round := range uint64(12) {
+			for key := range m.at {
+				m.poke(key, (round+1)<<32+1)
+				if round == 8 {
+					r.Forget(word(key))
+				}
+			}
+			m.lookups = 0
+			passed := r.check(round != 4)
+			if passesAll := round == 4 || round == 8; !passesAll && passed+m.lookups > 0 {
+				t.Errorf("read %d has passed %d elements after %d lookups", round, passed, m.lookups)
+			}
+			if r.previous != source {
+				t.Fatalf("read %d has turned to %T", round, r.previous)
+			}
+		}
+	})
+}
+
+func TestDropHidden(t *testing.T) {
+	bothSources(t, func(t *testing.T, m *table, r *mirror) {
+		for key := range m.at {
+			m.poke(key, 1<<32+1)
+		}
+		r.follow(true)
+		r.follow(true)
+		if !r.HidesMany() {
+			t.Error("the Reader does not know that it hides a change of each element")
+		}
+		r.DropHidden()
+		m.poke(7, 2<<32+1)
+		r.follow(true)
+		if r.HidesMany() {
+			t.Error("the Reader still counts the dropped changes")
+		}
+		if passed := r.follow(false); passed != 1 {
+			t.Errorf("the read has passed %d elements, want only the later change", passed)
 		}
 	})
 }

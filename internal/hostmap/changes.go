@@ -101,6 +101,23 @@ func (c *Changes) Forget(keys []byte) {
 	}
 }
 
+// HidesMany reports whether a Scan without StateOnly would cost about as much as a comparison of the
+// whole map. c may be nil.
+func (c *Changes) HidesMany() bool {
+	return c != nil && slices.ContainsFunc(c.readers, (*diff.Reader).HidesMany)
+}
+
+// DropHidden makes later Scans omit the changes that StateOnly has ignored so far. The caller must
+// then compare the whole map. c may be nil.
+func (c *Changes) DropHidden() {
+	if c == nil {
+		return
+	}
+	for _, r := range c.readers {
+		r.DropHidden()
+	}
+}
+
 // Shape implements mapwatch.Scanner.
 func (c *Changes) Shape() mapwatch.Shape { return c.of.Shape() }
 

@@ -7,6 +7,15 @@ import (
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
+// scanKind is the kind of a running scan, other than an extra one.
+type scanKind uint8
+
+const (
+	noScan        scanKind = iota
+	exclusiveScan          // No extra scan runs beside a change scan, or a full scan without rests.
+	restingScan            // Extra scans may run beside a full scan with rests, see Map.overlapsScans.
+)
+
 // Map is what the readers know about one replicated map. Only the event loop uses it.
 type Map struct {
 	*feature.Map
@@ -20,7 +29,8 @@ type Map struct {
 	Drained  bool
 	LastScan time.Time // LastScan is when the latest regular or extra scan ended.
 
-	running      bool     // A regular or extra scan is running.
+	running      scanKind // This regular or requested scan is running.
+	runningExtra bool     // An extra scan is running.
 	wanted       bool     // Scanner.Start was called since the latest regular scan ended.
 	recovering   bool     // The running scan makes up for lost records: Lost was set when it began.
 	reconfigured bool     // A reload has come since the latest regular scan began.
@@ -30,6 +40,7 @@ type Map struct {
 	regular     int64 // The latest scan that Scanner.Hurry did not bring forward began at this time.
 	fullFrom    int64 // The latest complete full scan began at this time.
 	changesFrom int64 // The latest change scan, or else the first scan, began at this time.
+	readFrom    int64 // Of the complete scans of any kind, the one that began last began at this time.
 	awaited     int64 // A feature waits for a scan that begins after this time, see Scanner.Hurry.
 
 	missedBeat int64 // The latest beat during the running scan came at this time. It is 0 if none came.
@@ -53,7 +64,7 @@ type Map struct {
 }
 
 // Scanning reports whether a regular or extra scan is running.
-func (m *Map) Scanning() bool { return m.running }
+func (m *Map) Scanning() bool { return m.running != noScan || m.runningExtra }
 
 // Recovering reports whether a scan has yet to make up for lost records.
 func (m *Map) Recovering() bool { return m.Lost || m.recovering }
@@ -83,6 +94,13 @@ func (m *Map) noteScanned(began, ended int64, work time.Duration) {
 	m.Scans.ReadFrom = began
 	m.work.Add(work)
 	m.notePass(ended)
+}
+
+// noteRead notes that a scan that began at a boot time is complete. An extra scan that began later
+// may have ended before it.
+func (sc *Scanner) noteRead(m *Map, began int64) {
+	m.readFrom = max(m.readFrom, began)
+	m.State.SetLastRead(sc.host.Wall(m.readFrom))
 }
 
 // notePass notes that a full scan or a change scan has just ended.

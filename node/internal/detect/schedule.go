@@ -15,33 +15,35 @@ import (
 func (sc *Scanner) StartDue(ctx context.Context) {
 	now := sc.host.Now()
 	for _, m := range sc.maps {
-		if m.running {
+		if m.Scanning() {
 			m.missedBeat = now
-		} else {
-			sc.startAtBeat(ctx, m, now)
 		}
+		sc.startAtBeat(ctx, m, now)
 	}
 }
 
-// startAtBeat starts the scan that a map has due at a beat, which may have passed. The next scan is
+// startAtBeat starts the scans that a map has due at a beat, which may have passed. The next scan is
 // timed from that beat. Otherwise a late scan would make its successor skip a beat, and the changes
 // that pile up meanwhile would make that one late, too.
 func (sc *Scanner) startAtBeat(ctx context.Context, m *Map, beat int64) {
-	switch {
-	case !m.mayStart():
-		return
-	case m.requested != nil || m.Lost || m.outdated(beat+m.lag):
+	due := beat + m.lag
+	lag := sc.host.Now() - beat
+	needsRegular := m.requested != nil || m.Lost || m.outdated(due)
+	if needsRegular && m.mayStart() {
 		sc.start(ctx, m)
-	case sc.extraDue(m, beat+m.lag):
-		sc.startExtra(ctx, m)
-	default:
-		return
+		m.lag = lag
 	}
-	m.lag = sc.host.Now() - beat
+	if m.mayStartExtra() && sc.extraDue(m, due) {
+		sc.startExtra(ctx, m)
+		m.lag = lag
+	}
 }
 
 // startNext starts the scan that has waited for the end of the previous one, if there is one.
 func (sc *Scanner) startNext(ctx context.Context, m *Map) {
+	if m.Scanning() {
+		return // The other scan calls startNext when it ends.
+	}
 	beat := m.missedBeat
 	m.missedBeat = 0
 	isHurried := m.awaited > m.scanBegan && m.outdated(sc.host.Now())
@@ -74,20 +76,27 @@ func (sc *Scanner) Start(ctx context.Context, view *feature.Map) {
 	sc.start(ctx, m)
 }
 
+func (m *Map) isLive() bool { return m.Kernel != nil && !m.Replaced && m.Stage == feature.Live }
+
 // mayStart reports whether the map is live, and no regular or extra scan is running.
-func (m *Map) mayStart() bool {
-	isLive := m.Kernel != nil && !m.Replaced && m.Stage == feature.Live
-	return isLive && !m.running
+func (m *Map) mayStart() bool { return m.isLive() && !m.Scanning() }
+
+// mayStartExtra reports whether the map is live, and no running scan excludes an extra one.
+func (m *Map) mayStartExtra() bool {
+	if m.running == restingScan && m.overlapsScans() {
+		return m.isLive() && !m.runningExtra
+	}
+	return m.mayStart()
 }
 
 // startExtra starts an extra scan.
 func (sc *Scanner) startExtra(ctx context.Context, m *Map) {
-	m.running = true
+	m.runningExtra = true
 	kind := sc.extraScan(m)
 	sc.host.Loop.Go(func() {
 		err := sc.scanChanges(ctx, m, kind, nil) // The next regular scan reports an unreadable map.
 		_ = sc.host.Loop.Visit(ctx, func() {
-			m.running = false
+			m.runningExtra = false
 			if err == nil {
 				m.LastScan = sc.Time()
 			}
@@ -104,7 +113,6 @@ func (sc *Scanner) start(ctx context.Context, m *Map) {
 	if !m.mayStart() {
 		return
 	}
-	m.running = true
 	m.recovering = m.Lost
 	m.Lost = false
 	now := sc.host.Now()
@@ -120,6 +128,13 @@ func (sc *Scanner) start(ctx context.Context, m *Map) {
 		m.regular = now
 	}
 	full := purpose == scanRequested || sc.needsFullScan(m, request != nil, now)
+	m.running = exclusiveScan
+	if full && purpose == scanCompare {
+		m.running = restingScan
+	}
+	if full { // If this scan fails, Lost makes the next one a full scan, too.
+		m.changes.DropHidden()
+	}
 	kind := reconcile.ChangeScan{Horizon: m.fullEvery()}
 	m.reconfigured = false
 	m.lag = 0
@@ -136,7 +151,7 @@ func (sc *Scanner) start(ctx context.Context, m *Map) {
 		}
 		var later []func(context.Context)
 		_ = sc.reading(m).call(ctx, func() {
-			m.running = false
+			m.running = noScan
 			m.recovering = false
 			m.wanted = false
 			if err == nil {

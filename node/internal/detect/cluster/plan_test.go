@@ -70,6 +70,40 @@ func TestChangeInPlaceWithoutOptions(t *testing.T) {
 	})
 }
 
+// TestChangeDuringFullScan stalls a full scan of a large map. Changes must arrive meanwhile, and the
+// scan must not undo them.
+func TestChangeDuringFullScan(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const flows, stall = 10_100, 5 * time.Second
+		_, a, b := firewalls(t, mapwatch.ModeScan, mapwatch.Shape{MaxEntries: 2 * flows}, func(c *node.Config) {
+			c.ScanInterval = time.Hour
+			c.Maps[0].Fields = "value[3:4]: local"
+		})
+		for key := range flows {
+			a.Write(t, key, synSent)
+		}
+		nodetest.Pass(2500 * time.Millisecond)
+
+		a.reads.scanTakes.Store(int64(stall))
+		flushed := make(chan error)
+		go func() { flushed <- a.Flush(t.Context()) }() // Without hooks, Flush takes a full scan.
+		nodetest.Pass(time.Millisecond)
+		a.reads.scanTakes.Store(0)
+		a.set(t, 1, established)
+		a.RemoveKeys(t, 2, 3)
+		hasChanges := func(h firewallHost) bool { return h.holds(1, established) && h.Map.Len() == flows-1 }
+		if nodetest.Pass(1500 * time.Millisecond); !hasChanges(b) {
+			t.Error("the changes wait for the full scan")
+		}
+		if err := <-flushed; err != nil {
+			t.Fatal(err)
+		}
+		if nodetest.Pass(100 * time.Millisecond); !hasChanges(a) || !hasChanges(b) {
+			t.Error("the changes are missing after the full scan")
+		}
+	})
+}
+
 func TestPaceWithHooks(t *testing.T) {
 	for name, c := range map[string]struct {
 		interval, scanTakes time.Duration
