@@ -16,7 +16,7 @@ const (
 	lookupFound     = 2 // RESULT_FOUND
 )
 
-// Below lookupsSingly keys, system calls are about as fast. A quiet map never gets the program.
+// Below lookupsSingly keys, system calls are about as fast. A small map never gets the program.
 const lookupsSingly = 32
 
 // LookupAll implements BulkReader, by the program of bpf/lookup.bpf.c.

@@ -15,6 +15,7 @@ const piecePages, pieceChanges = 256, 2048
 // memoryMap is a map whose memory can be read.
 type memoryMap interface {
 	mapwatch.MemoryScanner
+	mapwatch.BulkReader
 	Lookup(key []byte) ([]byte, error)
 }
 
@@ -25,9 +26,7 @@ type pages struct {
 	// displaced has the keys whose elements other keys have taken. An update moves a key to another
 	// element, which the read may have passed. The key then has no mark that would show its delete.
 	displaced map[string]struct{}
-	// This is the page's latest lookup, with a nil value for a missing key. It serves a run of
-	// elements that were never used, all of which have the key of zeros.
-	key, value []byte
+	differing []int // These elements of the present page need a lookup.
 }
 
 // page is what the previous read has left of one mapwatch.Page.
@@ -73,11 +72,10 @@ func (s *pages) read(ctx context.Context, p *pass) error {
 
 // lookUpDisplaced ends a read. A key that is present stays displaced until a read finds its element.
 func (s *pages) lookUpDisplaced(p *pass) error {
-	s.key = nil
 	keys := s.displaced
 	s.displaced = make(map[string]struct{}) // A Go map keeps the memory of its peak.
 	for key := range keys {
-		found, err := s.lookUp(p, []byte(key))
+		found, err := p.lookUp([]byte(key))
 		if found != nil {
 			p.count(new(mark), []byte(key), found)
 		}
@@ -107,36 +105,58 @@ func (s *pages) compare(p *pass, was *page, memory *mapwatch.Page) error {
 		return nil
 	}
 	keyBytes := p.shape.KeyBytes
-	known := was.marks != nil
 	was.sum = sum
+	known := was.marks != nil
 	if !known {
 		was.marks = make([]mark, memory.Len())
 		was.keys = make([]byte, memory.Len()*keyBytes)
 	}
-	s.key = nil // A lookup must be later than the copy that it confirms.
-	used := known
+	s.differing = s.differing[:0]
 	for i := range was.marks {
-		element := memory.Element(i)
 		m := &was.marks[i]
-		oldKey := was.keys[i*keyBytes:][:keyBytes]
-		key := element[memory.KeyAt:][:keyBytes]
-		value := element[memory.ValueAt:][:p.shape.ValueBytes]
-		link := uint32(maphash.Comparable(p.seed, memory.Link(element)))
-		switch {
-		case !known:
-		case !bytes.Equal(key, oldKey):
-			s.displaced[string(oldKey)] = struct{}{}
-		case !p.mustPass(m, key, value, link):
-			if m.state&(markHidden|markDoubted) != 0 {
-				was.sum = 0
-			}
-			continue
+		key, value, link := p.split(memory, i)
+		sameKey := known && bytes.Equal(key, was.keys[i*keyBytes:][:keyBytes])
+		if !sameKey || p.mustPass(m, key, value, link) {
+			s.differing = append(s.differing, i)
+		} else if m.state&(markHidden|markDoubted) != 0 {
+			was.sum = 0
 		}
-		found, err := s.lookUp(p, key)
-		if err != nil {
-			return err
+	}
+	used, err := s.confirm(p, was, memory, known)
+	if !known && !used {
+		was.marks = nil
+		was.keys = nil
+	}
+	return err
+}
+
+// confirm looks up the keys of s.differing, passes the results, and renews the marks. It reports
+// whether the map has any of those keys. known says that the page has the keys of an earlier read.
+func (s *pages) confirm(p *pass, was *page, memory *mapwatch.Page, known bool) (used bool, err error) {
+	keyBytes := p.shape.KeyBytes
+	keyOf := func(n int) []byte { return memory.Element(s.differing[n])[memory.KeyAt:][:keyBytes] }
+	values := p.memory.LookupAll(len(s.differing), keyOf)
+	var latest []byte // latest is the result of the latest lookup.
+	for n, i := range s.differing {
+		m := &was.marks[i]
+		key, value, link := p.split(memory, i)
+		oldKey := was.keys[i*keyBytes:][:keyBytes]
+		if known && !bytes.Equal(key, oldKey) {
+			s.displaced[string(oldKey)] = struct{}{}
+		}
+		switch {
+		case n > 0 && bytes.Equal(key, keyOf(n-1)):
+			// One lookup serves a run of elements that were never used, which have the key of zeros.
+		case values != nil:
+			latest = values[n]
+			p.take(key, latest)
+		default:
+			if latest, err = p.lookUp(key); err != nil {
+				return used, err
+			}
 		}
 		delete(s.displaced, string(key))
+		found := latest
 		if found != nil {
 			found = p.blanked(found)
 		}
@@ -145,7 +165,7 @@ func (s *pages) compare(p *pass, was *page, memory *mapwatch.Page) error {
 			// It may then return to the bytes in the copy, so its mark must be of what was passed.
 			inUse, err := p.memory.InUse(memory.First + i)
 			if err != nil {
-				return err
+				return used, err
 			}
 			if inUse {
 				value = found
@@ -163,33 +183,39 @@ func (s *pages) compare(p *pass, was *page, memory *mapwatch.Page) error {
 			was.sum = 0
 		}
 	}
-	if !used {
-		was.marks = nil
-		was.keys = nil
-	}
-	return nil
+	return used, nil
 }
 
-// lookUp passes the element with a key and returns its value, or lists the key as gone.
-func (s *pages) lookUp(p *pass, key []byte) ([]byte, error) {
-	if bytes.Equal(key, s.key) {
-		return s.value, nil
-	}
+// split returns the key and the value of an element in a page, and a hash of its link.
+func (p *pass) split(memory *mapwatch.Page, i int) (key, value []byte, link uint32) {
+	const golden = 0x9e3779b97f4a7c15 // Fibonacci hashing suffices, because only the kernel chooses links.
+	element := memory.Element(i)
+	key = element[memory.KeyAt:][:p.shape.KeyBytes]
+	value = element[memory.ValueAt:][:p.shape.ValueBytes]
+	return key, value, uint32(memory.Link(element) * golden >> 32)
+}
+
+// lookUp looks a key up and takes the result. It returns nil for a missing key.
+func (p *pass) lookUp(key []byte) ([]byte, error) {
 	value, err := p.memory.Lookup(key)
-	switch {
-	case errors.Is(err, mapwatch.ErrNotFound):
-		p.Gone = append(p.Gone, key...)
-	case err != nil:
+	if err != nil && !errors.Is(err, mapwatch.ErrNotFound) {
 		return nil, err
-	default:
-		p.add(key, value)
-		if p.All {
-			p.elements++
-		}
 	}
-	p.changed++
-	s.key, s.value = append(s.key[:0], key...), value
+	p.take(key, value)
 	return value, nil
+}
+
+// take passes the value that a lookup has found. If the value is nil, it lists the key as gone.
+func (p *pass) take(key, value []byte) {
+	p.changed++
+	if value == nil {
+		p.Gone = append(p.Gone, key...)
+		return
+	}
+	p.add(key, value)
+	if p.All {
+		p.elements++
+	}
 }
 
 func isZero(b []byte) bool { return bytes.Count(b, []byte{0}) == len(b) }

@@ -97,6 +97,18 @@ func (m *table) Lookup(key []byte) ([]byte, error) {
 	return nil, mapwatch.ErrNotFound
 }
 
+// LookupAll refuses a few keys, as a kernel map does.
+func (m *table) LookupAll(n int, key func(i int) []byte) (values [][]byte) {
+	if n < 4 {
+		return nil
+	}
+	for i := range n {
+		value, _ := m.Lookup(key(i))
+		values = append(values, value)
+	}
+	return values
+}
+
 // contents maps keys to values.
 type contents map[string][]byte
 
