@@ -188,8 +188,7 @@ func (c dumpContent) entries(yield func(crdt.Entry) bool) {
 	if c.sums == nil || !c.isArray {
 		return
 	}
-	for element := range c.sums.Elements() {
-		key := []byte(element)
+	for key := range c.sums.Elements() {
 		if e, known := c.store.Get(key); known && !e.Deleted {
 			continue
 		}

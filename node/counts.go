@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
@@ -36,6 +37,10 @@ type counts struct {
 	known  bool  // store has what others had counted when this member last ran, or when it joined
 	synced bool  // This member has been ready since store was known.
 	err    error // why the kernel map does not have all counts; nil: it has
+
+	// lacksNotes is set while the kernel has no note about any element, as before the first exchange
+	// of a new member. There is then no note to remove when the agent writes an element.
+	lacksNotes bool
 
 	// detachedAt is reconcile.Counting.DetachedAt. It lasts until the next kernel map has been judged.
 	detachedAt int64
@@ -84,6 +89,11 @@ func (c *counts) bind() {
 		return
 	}
 	c.sums.SetAuthor(reconcile.AuthorOf(t.Author()))
+	c.lacksNotes = false
+	if t.KeepsNotes() {
+		_, hasNotes := t.Noted()
+		c.lacksNotes = !hasNotes
+	}
 	c.of.State.LRU.Evicted = nil
 	c.of.State.LRU.Counted = nil
 	if t.Counting().Evicts {
@@ -202,6 +212,7 @@ func (x *countsFeature) exchange(c *counts, exchanged func(element []byte)) {
 		// The clock is read before the counters, so that whatever an entry omits was counted after the entry's time.
 		wall := x.host.Wall(x.host.Now())
 		t.Exchange(ops)
+		c.lacksNotes = false
 		how.Exchanged = x.host.Now()
 		c.err = nil
 		how.Idle = b.State.Conns.Stale.Applies() && !how.Windows && x.isIdle()
@@ -346,11 +357,11 @@ func (x *countsFeature) prepare(c *counts, r reconcile.Ready) {
 		return
 	}
 	t := c.of.Translation()
-	exchanges := x.hasWholeSums(c)
+	mayKeepOldNotes := !x.hasWholeSums(c) && !c.lacksNotes
 	for i := range r.Write {
 		// No exchange runs yet that would notice a deleted element. With the old element's counts still on record, the new
 		// element would look like a counter that a program has reset.
-		if op := &r.Write[i]; !op.Delete && !exchanges {
+		if op := &r.Write[i]; !op.Delete && mayKeepOldNotes {
 			if _, err := t.Lookup(op.Key); errors.Is(err, mapwatch.ErrNotFound) {
 				t.Forget(op.Key)
 			}
@@ -418,12 +429,12 @@ func (c *counts) hasNoEntry(element []byte) bool {
 
 // Entryless returns a synthetic entry for each array element that has counts but no entry of its own.
 func (c *counts) Entryless() (copies []reconcile.Copy) {
-	if c == nil {
+	if c == nil || !c.of.Shape.IsArray() {
 		return nil
 	}
 	for element := range c.sums.Elements() {
-		if c.hasNoEntry([]byte(element)) {
-			copies = append(copies, c.copyOf([]byte(element)))
+		if c.hasNoEntry(element) {
+			copies = append(copies, c.copyOf(slices.Clone(element)))
 		}
 	}
 	return copies
@@ -436,7 +447,7 @@ func (c *counts) withoutEntry() (n int) {
 		return 0
 	}
 	for element := range c.sums.Elements() {
-		if c.hasNoEntry([]byte(element)) {
+		if c.hasNoEntry(element) {
 			n++
 		}
 	}

@@ -179,7 +179,7 @@ func (s *countScan) readZeros(read feature.CountsRead) {
 	}
 	if read.All {
 		for element := range s.c.sums.Elements() {
-			check([]byte(element))
+			check(element)
 		}
 		return
 	}

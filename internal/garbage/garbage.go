@@ -15,8 +15,8 @@ const (
 	// garbagePerScanned times that much garbage, clamped between minGarbageBytes and garbageBytes.
 	garbagePerScanned             = 4
 	minGarbageBytes, garbageBytes = 8 << 20, 32 << 20
-	// A heap with many pointers, as counters have, gets more: one byte for each scannedPerGarbage
-	// bytes. Collections would otherwise cost more than the work that makes the garbage.
+	// A heap with many pointers, as counters in windows have, gets more: one byte for each
+	// scannedPerGarbage bytes. Collections would otherwise cost more than the work that makes the garbage.
 	scannedPerGarbage = 2
 	// These constants bound GOGC. A small heap may double, as is usual in Go, and a large heap may grow by at least 5%.
 	maxGarbagePercent, minGarbagePercent = 100, 5

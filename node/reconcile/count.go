@@ -35,6 +35,7 @@ import (
 //	count_seed.go        a counter that is declared beside others
 //	count_lru.go         sums in a map that evicts elements
 //	count_window.go      counters that programs reset all the time
+//	count_table.go       the tables that hold the state of each element
 
 // Author names one kernel map on one host.
 type Author [8]byte
@@ -58,29 +59,38 @@ type Counts struct {
 	counters int
 	author   Author              // the author of this host's kernel map; zero: there is no kernel map
 	authors  map[Author]struct{} // all authors that have had entries; some may have none left
-	sums     map[string]*sum     // indexed by the element's key
 	counting bool                // a held-back total has changed, which proves that this host has traffic, see Exchanged
 	fell     bool                // see Fell
-	due      []string            // the elements whose counters must be read and updated in the kernel map
+	due      []rowID             // the elements whose counters must be read and updated in the kernel map
 	retries  []mapwatch.TallyOp  // These operations resolve mismatches, and come before those of due.
-	deferred map[string]struct{} // These elements wait for ReadDeferred.
+
+	sums elementTable[sumState] // The numbers are sum.totals.
+	// unsent has this host's totals while they are not published, because they may belong to a
+	// connection that has ended.
+	unsent   elementTable[struct{}]
+	readings elementTable[reading]  // If the map evicts, readings has the elements that have had an exchange.
+	deferred elementTable[struct{}] // These elements wait for ReadDeferred.
 
 	seedAuthors int // No element has had a seed of seedAuthor(seedAuthors) or a later one.
 
 	provenance provenance
 	guesses    Guesses
 
-	// A garbage collection must follow the pointers of all sums, so exchanges reuse their memory.
-	key []byte             // entry reuses this buffer.
-	ops []mapwatch.TallyOp // Due reuses this buffer.
+	key       []byte             // entry reuses this buffer.
+	ops       []mapwatch.TallyOp // Due reuses this buffer, and the next two.
+	opKeys    []byte
+	opNumbers []uint64
 }
 
-// sum is the state of one element's counters.
+// sum refers to an element's row in Counts.sums.
 type sum struct {
+	*sumState
+	row    rowID
 	totals []uint64 // the sum over all authors, for each counter
-	// unsent are this host's totals while they are not published, because they may belong to a connection that has ended.
-	unsent     []uint64
-	reading    *reading   // nil unless the map evicts, and the element has had an exchange
+}
+
+// sumState is the state of one element's counters.
+type sumState struct {
 	generation generation // Shares of earlier generations are tombstones.
 	live       int32      // how many of the element's entries are not tombstones
 	postponed  bool       // the kernel lacks counts of other hosts, see Counts.Postpones
@@ -91,8 +101,12 @@ type sum struct {
 // NewCounts returns the Counts for a map with keys of keyBytes bytes and the given number of counters in each value. The other
 // arguments are those of New.
 func NewCounts(keyBytes, counters int, member string, clock *crdt.Clock, seed maphash.Seed) *Counts {
-	c := &Counts{counters: counters, authors: make(map[Author]struct{}), sums: make(map[string]*sum), deferred: make(map[string]struct{}),
-		key: make([]byte, keyBytes+len(Author{}))}
+	c := &Counts{counters: counters, authors: make(map[Author]struct{}), key: make([]byte, keyBytes+len(Author{}))}
+	c.sums = newElementTable[sumState](counters, seed)
+	c.unsent = newElementTable[struct{}](counters, seed)
+	c.readings = newElementTable[reading](counters, seed)
+	c.deferred = newElementTable[struct{}](0, seed)
+	c.provenance.lastKnown = newElementTable[generation](counters, seed)
 	c.Map = New(CountsShape(keyBytes, counters), Options{}, member, clock, seed)
 	c.Map.totals, c.Map.unbound, c.Map.List.fixed = c, true, true
 	return c
@@ -110,14 +124,17 @@ func (c *Counts) SetAuthor(a Author) {
 		c.Replaced()
 	}
 	c.author = a
-	for element, s := range c.sums {
-		s.reading = nil
-		c.Touch([]byte(element))
+	c.readings.reset()
+	for row := range c.sums.all() {
+		c.queue(c.sumAt(row))
 	}
 }
 
 // entry returns an author's entry for an element, which may be a tombstone. Its memory is the store's.
 func (c *Counts) entry(element []byte, a Author) (e crdt.Entry, known bool) {
+	if _, hasEntries := c.authors[a]; !hasEntries { // A search in a large store waits for memory.
+		return crdt.Entry{}, false
+	}
 	return c.Map.Store.Get(append(append(c.key[:0], element...), a[:]...))
 }
 
@@ -175,14 +192,31 @@ func SplitCounts(e crdt.Entry) (element []byte, author Author, totals []uint64) 
 	return elementOf(e.Key), authorOf(e.Key), numbers(e.Value)
 }
 
+func (c *Counts) sumAt(row rowID) sum {
+	state, totals := c.sums.at(row)
+	return sum{state, row, totals}
+}
+
+// findSum returns the state of an element, or false if the element has none.
+func (c *Counts) findSum(element []byte) (s sum, known bool) {
+	row := c.sums.find(element)
+	return c.sumAt(row), row != 0
+}
+
 // sumOf returns the state of an element, which it creates if necessary.
-func (c *Counts) sumOf(element []byte) *sum {
-	s := c.sums[string(element)]
-	if s == nil {
-		s = &sum{totals: make([]uint64, c.counters), generation: c.baseGeneration(element)}
-		c.sums[string(element)] = s
+func (c *Counts) sumOf(element []byte) sum {
+	row, isNew := c.sums.add(element)
+	s := c.sumAt(row)
+	if isNew {
+		s.generation = c.baseGeneration(element)
 	}
 	return s
+}
+
+// removeSum removes the state of an element, which must not be due.
+func (c *Counts) removeSum(element []byte) {
+	c.readings.remove(element)
+	c.sums.remove(element)
 }
 
 // store merges an entry into the store, and updates the sums of its element. It does not look at
@@ -229,7 +263,7 @@ func (c *Counts) receive(e crdt.Entry, from string) (crdt.Slot, bool, error) {
 		return slot, false, err
 	}
 	if seeded != 0 {
-		c.sumOf(elementOf(e.Key)).reading = nil // The seed may include what was counted since.
+		c.readings.remove(elementOf(e.Key)) // The seed may include what was counted since.
 		c.clearOwn(elementOf(e.Key), seeded&c.seeded(elementOf(e.Key)))
 	}
 	if postponed {
@@ -248,10 +282,10 @@ func (c *Counts) postpones(e crdt.Entry) bool {
 	if c.Postpones == nil || e.Deleted || len(e.Key) != len(c.key) {
 		return false
 	}
-	s := c.sums[string(elementOf(e.Key))]
+	s, known := c.findSum(elementOf(e.Key))
 	g, _ := generationOf(e.Version)
 	resets := authorOf(e.Key) == baseAuthor || authorOf(e.Key).isSeed()
-	onlyAdds := s != nil && s.live > 0 && s.generation == g && !resets
+	onlyAdds := known && s.live > 0 && s.generation == g && !resets
 	return onlyAdds && c.Postpones(elementOf(e.Key))
 }
 
@@ -274,8 +308,8 @@ func (c *Counts) restore(e crdt.Entry) error {
 // IsPostponed reports whether an element needs an exchange for Postpones. Its numbers do not show
 // that: programs may have added just as much as the kernel lacks.
 func (c *Counts) IsPostponed(element []byte) bool {
-	s := c.sums[string(element)]
-	return s != nil && s.postponed
+	s, known := c.findSum(element)
+	return known && s.postponed
 }
 
 // Inherit takes over the entries of an earlier Counts. The entries keep their versions, so members
@@ -311,8 +345,7 @@ func (c *Counts) Inherit(earlier *crdt.Store, floor int64, columns []int) {
 // EndWithoutEntry drops the counts of the elements that have no live entry in elements, and have not
 // been counted in since the wall time before. A later share may have overtaken its entry.
 func (c *Counts) EndWithoutEntry(elements *Map, before int64) {
-	for key := range c.Elements() {
-		element := []byte(key)
+	for element := range c.Elements() {
 		e, known := elements.Store.Get(element)
 		isLive := known && !e.Deleted
 		if !isLive && c.Latest(element).Time.Wall < before {
@@ -322,13 +355,13 @@ func (c *Counts) EndWithoutEntry(elements *Map, before int64) {
 }
 
 // Len returns about how many elements have counts.
-func (c *Counts) Len() int { return len(c.sums) }
+func (c *Counts) Len() int { return c.sums.len() }
 
 // Sum returns what all authors together have added to each counter of an element, or nil if they have added nothing. The result
 // is valid until the next event.
 func (c *Counts) Sum(element []byte) []uint64 {
-	s := c.sums[string(element)]
-	if s == nil || s.live == 0 {
+	s, known := c.findSum(element)
+	if !known || s.live == 0 {
 		return nil
 	}
 	if !slices.ContainsFunc(s.totals, belowZero) {
@@ -350,11 +383,12 @@ func (c *Counts) OwnShare(element []byte) []uint64 { return c.totals(element, c.
 // bit by counting.
 func belowZero(total uint64) bool { return int64(total) < 0 }
 
-// Elements returns the elements that have counts, in no order.
-func (c *Counts) Elements() iter.Seq[string] {
-	return func(yield func(string) bool) {
-		for element, s := range c.sums {
-			if s.live > 0 && !yield(element) {
+// Elements returns the elements that have counts, in a random order. A key is valid as long as its
+// element has counts, and the loop may End the element that it has got.
+func (c *Counts) Elements() iter.Seq[[]byte] {
+	return func(yield func([]byte) bool) {
+		for row := range c.sums.all() {
+			if c.sumAt(row).live > 0 && !yield(c.sums.key(row)) {
 				return
 			}
 		}

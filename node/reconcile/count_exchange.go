@@ -87,41 +87,42 @@ func (how *Counting) IsUnseenDelete(element []byte) bool {
 
 // awaitsDelete reports whether the agent is about to delete an element, unless a last lookup shows a
 // use. A change of the counters meanwhile would look like one.
-func (how *Counting) awaitsDelete(element string) bool {
-	u := how.Elements.Unsettled.keys[element]
+func (how *Counting) awaitsDelete(element []byte) bool {
+	u := how.Elements.Unsettled.find(element)
 	return u != nil && u.onlyAwaitsDelete()
 }
 
 // Read queues an element (see Due) whose counters programs have changed, so that Exchanged publishes
 // this host's share. Call it only now and then, or a busy counter is sent all the time.
 func (c *Counts) Read(element []byte) {
-	c.Touch(element)
-	c.sums[string(element)].read = true
+	s := c.sumOf(element)
+	s.read = true
+	c.queue(s)
 }
 
 // Touch queues an element (see Due) whose counters in the kernel map may differ from their sums.
-func (c *Counts) Touch(element []byte) {
-	if s := c.sumOf(element); !s.due {
+func (c *Counts) Touch(element []byte) { c.queue(c.sumOf(element)) }
+
+func (c *Counts) queue(s sum) {
+	if !s.due {
 		s.due = true
-		c.due = append(c.due, string(element))
+		c.due = append(c.due, s.row)
 	}
 }
 
 // ReadDeferred is Read for the elements whose numbers Exchanged could not judge yet, or that Due
 // has left alone. Call it now and then.
 func (c *Counts) ReadDeferred() {
-	for element := range c.deferred {
-		c.Read([]byte(element))
+	for row := range c.deferred.all() {
+		c.Read(c.deferred.key(row))
 	}
-	clear(c.deferred)
+	c.deferred.reset()
 }
 
 // Waits reports whether another exchange would do nothing new for an element, because it waits for
 // ReadDeferred, or because Exchanged has held its totals back.
 func (c *Counts) Waits(element []byte) bool {
-	_, deferred := c.deferred[string(element)]
-	s := c.sums[string(element)]
-	return deferred || (s != nil && s.unsent != nil)
+	return c.deferred.find(element) != 0 || c.unsent.find(element) != 0
 }
 
 // HasDue reports whether Due has an operation.
@@ -133,18 +134,20 @@ func (c *Counts) HasDue() bool { return len(c.due) > 0 || len(c.retries) > 0 }
 // the next call.
 func (c *Counts) Due(limit int, how *Counting) (ops []mapwatch.TallyOp) {
 	if len(c.retries) > 0 {
-		ops, c.retries = c.retries, nil
-		return ops
+		c.ops, c.retries = c.retries, c.ops[:0]
+		return c.ops
 	}
 	n := 0
 	ops = c.ops[:0]
+	c.opKeys = c.opKeys[:0]
+	c.opNumbers = c.opNumbers[:0]
 	for ; n < len(c.due) && len(ops) < limit; n++ {
-		element := c.due[n]
-		c.sums[element].due = false
+		c.sumAt(c.due[n]).due = false
+		element := c.newKey(c.sums.key(c.due[n]))
 		if how.awaitsDelete(element) {
-			c.deferred[element] = struct{}{}
+			c.deferred.add(element)
 		} else {
-			ops = append(ops, c.firstOperation([]byte(element), how))
+			ops = append(ops, c.firstOperation(element, how))
 		}
 	}
 	c.ops = ops
@@ -159,6 +162,21 @@ func (c *Counts) Due(limit int, how *Counting) (ops []mapwatch.TallyOp) {
 	return ops
 }
 
+// newKey returns a copy of a key, because Exchanged may give its row to another element. The memory
+// lasts until Due has no more retries.
+func (c *Counts) newKey(key []byte) []byte {
+	from := len(c.opKeys)
+	c.opKeys = append(c.opKeys, key...)
+	return slices.Clip(c.opKeys[from:])
+}
+
+// newNumbers returns a 0 for each counter. The memory lasts until Due has no more retries.
+func (c *Counts) newNumbers() []uint64 {
+	from := len(c.opNumbers)
+	c.opNumbers = append(c.opNumbers, make([]uint64, c.counters)...)
+	return slices.Clip(c.opNumbers[from:])
+}
+
 // firstOperation is operation, but has resolve check the element's note if that may be outdated.
 func (c *Counts) firstOperation(element []byte, how *Counting) mapwatch.TallyOp {
 	op := c.operation(element, how)
@@ -170,9 +188,11 @@ func (c *Counts) firstOperation(element []byte, how *Counting) mapwatch.TallyOp 
 
 // operation returns the operation that gives an element its sums.
 func (c *Counts) operation(element []byte, how *Counting) mapwatch.TallyOp {
-	s := c.sums[string(element)]
-	op := mapwatch.TallyOp{Key: element, Others: slices.Clone(s.totals), Own: c.totals(element, c.author), Rising: how.Rising, ReadOnly: how.SendOnly}
-	for i, total := range op.Others {
+	s := c.sumOf(element)
+	op := mapwatch.TallyOp{Key: element, Others: c.newNumbers(), Own: c.newNumbers(), Rising: how.Rising, ReadOnly: how.SendOnly}
+	share, _ := c.entry(element, c.author)
+	addNumbers(op.Own, share.Value, 1)
+	for i, total := range s.totals {
 		if belowZero(total) {
 			total = 0
 		}
@@ -203,7 +223,7 @@ func isCounted(n uint64) bool { return n != 0 }
 // first totals, and returns false. That ends for all elements once any held-back total changes, which
 // proves traffic.
 func (c *Counts) Exchanged(op mapwatch.TallyOp, how *Counting, wall int64) (sent bool) {
-	s := c.sums[string(op.Key)]
+	s := c.sumOf(op.Key)
 	sent = true
 	if op.Mark == markProbe {
 		op.Mark = s.generation.mark()
@@ -212,9 +232,10 @@ func (c *Counts) Exchanged(op mapwatch.TallyOp, how *Counting, wall int64) (sent
 		if c.resolve(op, found, how, wall) {
 			return true
 		}
-		c.deferred[string(op.Key)] = struct{}{}
+		c.deferred.add(op.Key)
 	}
-	if op.Err == nil && s.unsent != nil && !slices.Equal(s.unsent, op.Own) {
+	_, unsent := c.unsent.get(op.Key)
+	if op.Err == nil && unsent != nil && !slices.Equal(unsent, op.Own) {
 		c.counting = true
 	}
 	share, known := c.entry(op.Key, c.author)
@@ -222,11 +243,12 @@ func (c *Counts) Exchanged(op mapwatch.TallyOp, how *Counting, wall int64) (sent
 	_, named := generationOf(share.Version)
 	upgrades := published && !named && op.Mark >= markGeneration
 	mayBeLeftOver := how.Idle && !c.counting
-	s.unsent = nil
+	c.unsent.remove(op.Key)
 	switch {
 	case op.Err != nil || how.ReceiveOnly || how.lacksEntry(op.Key):
 	case mayBeLeftOver && slices.ContainsFunc(op.Own, isCounted) && !published:
-		s.unsent = op.Own
+		_, unsent = c.unsent.put(op.Key)
+		copy(unsent, op.Own)
 		sent = false
 	case upgrades || isCleared(share) || (s.read && !slices.Equal(op.Own, c.totals(op.Key, c.author))):
 		c.put(op, how, wall)
@@ -234,10 +256,10 @@ func (c *Counts) Exchanged(op mapwatch.TallyOp, how *Counting, wall int64) (sent
 	s.read = false
 	s.postponed = false
 	if how.Evicts {
-		c.noteReading(s, &op, how)
+		c.noteReading(&op, sent, how)
 	}
 	if s.live == 0 && !s.due && sent {
-		delete(c.sums, string(op.Key))
+		c.removeSum(op.Key)
 	}
 	return sent
 }
@@ -245,7 +267,7 @@ func (c *Counts) Exchanged(op mapwatch.TallyOp, how *Counting, wall int64) (sent
 // resolve decides what the numbers of an element mean that is not as op has expected, and queues a
 // second operation. It returns false if the element must stay as it is for now.
 func (c *Counts) resolve(op mapwatch.TallyOp, element *mapwatch.TallyMismatch, how *Counting, wall int64) bool {
-	added := make([]uint64, c.counters) // Programs have added this much that no share has yet.
+	added := c.newNumbers() // Programs have added this much that no share has yet.
 	var raised, reset []uint64
 	outdated := c.outdatedBySeeds(&op, element)
 	element.Unnoted |= outdated
@@ -265,11 +287,11 @@ func (c *Counts) resolve(op mapwatch.TallyOp, element *mapwatch.TallyMismatch, h
 			return false
 		}
 		c.noteGuess(op.Key, element.Found, how)
-		c.provenance.forget(op.Key)
+		c.provenance.lastKnown.remove(op.Key)
 	case element.Mark == markReleased && !how.Synced:
 		// A reset that this member has missed may have subtracted its share, which must then get
 		// the generation of that reset.
-		c.deferred[string(op.Key)] = struct{}{}
+		c.deferred.add(op.Key)
 		op.Mark = markReleased
 		op.Rising = 0
 		c.retries = append(c.retries, op)
@@ -294,7 +316,7 @@ func (c *Counts) resolve(op mapwatch.TallyOp, element *mapwatch.TallyMismatch, h
 		if reset != nil && (how.Evicts || how.LocalDeletes) && !how.hasWrapped(&op, element) {
 			reset = nil
 			clear(added)
-			if r := c.sums[string(op.Key)].reading; r != nil && r.evicted {
+			if r, _ := c.readings.get(op.Key); r != nil && r.evicted {
 				copy(added, element.Found)
 			}
 		}
@@ -357,7 +379,7 @@ func (c *Counts) put(op mapwatch.TallyOp, how *Counting, wall int64) {
 
 // publishShare publishes this host's totals for an element whose note has the given mark.
 func (c *Counts) publishShare(element []byte, own []uint64, mark uint32, wall int64) {
-	g := c.sums[string(element)].generation
+	g := c.sumOf(element).generation
 	e := crdt.Entry{Key: keyOf(element, c.author), Version: c.stamp(element, c.author, c.afterSeeds(element, wall))}
 	if mark >= markGeneration {
 		e.Version = g.name(e.Version)

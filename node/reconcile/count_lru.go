@@ -29,38 +29,34 @@ import (
 // orphanChecks is how many elements one call of EndOrphans checks.
 const orphanChecks = 4096
 
-// reading is what the exchanges have shown of an element of an LRU map.
+// reading is what the exchanges have shown of an element of an LRU map. The numbers of its row are
+// the shared ones: the part of the element's numbers that is in the shares. Programs have added the rest.
 type reading struct {
-	exchanged int64 // The latest exchange ended at this boot time.
-	evicted   bool  // The kernel has evicted the element since.
-
-	// shared has the part of the element's numbers that is in the shares. Programs have added the
-	// rest. shared is empty if that part is unknown.
-	shared []uint64
-	since  int64  // shared holds from this boot time on: that of an exchange, or of an eviction.
-	mark   uint32 // The latest exchange that found the element left this mark.
+	exchanged int64  // The latest exchange ended at this boot time.
+	since     int64  // The shared numbers hold from this boot time on: that of an exchange, or of an eviction.
+	mark      uint32 // The latest exchange that found the element left this mark.
+	evicted   bool   // The kernel has evicted the element since the latest exchange.
+	hasShared bool   // The shared numbers are known.
 }
 
-// noteReading updates the reading of an element after op, once this host's share is published.
-func (c *Counts) noteReading(s *sum, op *mapwatch.TallyOp, how *Counting) {
-	if s.reading == nil {
-		s.reading = &reading{}
-	}
-	r := s.reading
+// noteReading updates the reading of an element after op, once this host's share is published. sent
+// is the result of Exchanged.
+func (c *Counts) noteReading(op *mapwatch.TallyOp, sent bool, how *Counting) {
+	r, shared := c.readings.put(op.Key)
 	r.exchanged = how.Exchanged
 	r.evicted = false
 	if errors.Is(op.Err, mapwatch.ErrNotFound) { // The record of the eviction may still come.
 		return
 	}
-	r.shared = r.shared[:0]
 	r.since = how.Exchanged
 	r.mark = op.Mark
 	// With a direction, the element's numbers and the shares need not agree.
-	if op.Err != nil || how.SendOnly || how.ReceiveOnly || s.unsent != nil {
+	r.hasShared = op.Err == nil && !how.SendOnly && !how.ReceiveOnly && sent
+	if !r.hasShared {
 		return
 	}
 	for i, own := range c.totals(op.Key, c.author) {
-		r.shared = append(r.shared, how.fit(i, op.Others[i]+own))
+		shared[i] = how.fit(i, op.Others[i]+own)
 	}
 }
 
@@ -74,35 +70,35 @@ type Eviction struct {
 // Evicted queues an evicted element (see Due). If the exchange misses the element, it removes the note,
 // so that all of the next element counts. last has the counters of e.Value, and may be nil.
 func (c *Counts) Evicted(e Eviction, last []uint64) {
-	c.Touch(e.Key)
-	s := c.sums[string(e.Key)]
-	r := s.reading
+	s := c.sumOf(e.Key)
+	c.queue(s)
+	r, shared := c.readings.get(e.Key)
 	if r == nil || e.At <= r.since {
 		return
 	}
 	r.evicted = r.evicted || e.At > r.exchanged
-	if len(last) == len(r.shared) && r.mark == s.generation.mark() {
-		c.publishUnread(e, last, r)
+	if r.hasShared && len(last) == len(shared) && r.mark == s.generation.mark() {
+		c.publishUnread(e, last, shared, r.mark)
 	}
 	// Programs count the next element from zero, and it may be evicted before any exchange finds it.
-	clear(r.shared)
+	clear(shared)
 	r.since = e.At
 }
 
 // publishUnread adds to this host's share what programs have counted between an element's reading
 // and its eviction. After a fall, that is unknown.
-func (c *Counts) publishUnread(e Eviction, last []uint64, r *reading) {
-	if slices.Equal(last, r.shared) {
+func (c *Counts) publishUnread(e Eviction, last, shared []uint64, mark uint32) {
+	if slices.Equal(last, shared) {
 		return
 	}
 	own := c.totals(e.Key, c.author)
 	for i, n := range last {
-		if n < r.shared[i] {
+		if n < shared[i] {
 			return
 		}
-		own[i] += n - r.shared[i]
+		own[i] += n - shared[i]
 	}
-	c.publishShare(e.Key, own, r.mark, e.Wall)
+	c.publishShare(e.Key, own, mark, e.Wall)
 }
 
 // lacksEntry reports whether an element of an LRU map has no live entry: the entry was dropped or
@@ -147,8 +143,7 @@ func (c *Counts) EndOrphans(how *Counting) {
 	// A share can overtake its entry. But all entries up to the floor have arrived.
 	floor := how.Elements.Store.Progress().Floor()
 	checks := 0
-	for key := range c.Elements() {
-		element := []byte(key)
+	for element := range c.Elements() {
 		if how.lacksEntry(element) && c.Latest(element).Time.Wall <= floor {
 			c.End(element)
 		}

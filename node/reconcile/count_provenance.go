@@ -57,13 +57,8 @@ type provenance struct {
 	of        []Provenance // of has the Provenance of each counter. nil means FromKept for all.
 	newMap    bool         // The numbers are in a kernel map that a loader has just made.
 	stateless bool         // The store began empty, see SetProvenanceByNotes.
-	lastKnown map[string]lastKnown
-}
-
-// lastKnown is what an element had in the replaced kernel map.
-type lastKnown struct {
-	sums       []uint64
-	generation generation
+	// lastKnown has the generation and the sums that each element had in the replaced kernel map.
+	lastKnown elementTable[generation]
 }
 
 // Guesses counts the elements of a new kernel map whose numbers the agent has taken for copies,
@@ -103,20 +98,20 @@ func (c *Counts) mayBeReplaced(element []byte, how *Counting) bool {
 	return how.SharedBefore || c.sumOf(element).generation > 0 || c.seeded(element) != 0
 }
 
-func (p *provenance) forget(element []byte) { delete(p.lastKnown, string(element)) }
-
 // SetProvenance states the Provenance of each counter. Call it again with nil once each element of
 // the kernel map has had an exchange while Counting.Synced was set. Numbers in later elements then
 // count as new.
 func (c *Counts) SetProvenance(of []Provenance) {
-	c.provenance = provenance{of: of}
+	c.provenance = provenance{of: of, lastKnown: c.provenance.lastKnown}
+	c.provenance.lastKnown.reset()
 	if !slices.Contains(of, FromReplaced) {
 		return
 	}
 	c.provenance.newMap = true
-	c.provenance.lastKnown = make(map[string]lastKnown)
 	for element := range c.Elements() {
-		c.provenance.lastKnown[element] = lastKnown{slices.Clone(c.Sum([]byte(element))), c.sums[element].generation}
+		g, sums := c.provenance.lastKnown.put(element)
+		*g = c.sumOf(element).generation
+		copy(sums, c.Sum(element))
 	}
 }
 
@@ -177,11 +172,12 @@ func (c *Counts) allCounters() uint16 { return uint16(1<<c.counters - 1) }
 // If numbers win over their sums, it returns by how much they raise each sum, and otherwise nil.
 // outdated is the result of outdatedBySeeds.
 func (c *Counts) adopt(element []byte, mismatch *mapwatch.TallyMismatch, outdated uint16, added []uint64, how *Counting) (raised []uint64) {
-	sums := make([]uint64, c.counters)
+	sums := c.newNumbers()
 	copy(sums, c.Sum(element))
-	last := make([]uint64, c.counters)
-	copy(last, c.provenance.lastKnown[string(element)].sums)
-	raised = make([]uint64, c.counters)
+	last := c.newNumbers()
+	_, lastSums := c.provenance.lastKnown.get(element)
+	copy(last, lastSums)
+	raised = c.newNumbers()
 	for i, found := range mismatch.Found {
 		if c.unnoted(mismatch)>>i&1 == 0 {
 			continue
@@ -229,7 +225,11 @@ func (c *Counts) mayUndoFall(element []byte, counter int, how *Counting) bool {
 func (c *Counts) missedReset(element []byte, how *Counting) bool {
 	base, _ := c.entry(element, baseAuthor)
 	whileDetached := how.DetachedAt != 0 && base.Version.Time.Wall > how.DetachedAt
-	return whileDetached || c.sumOf(element).generation > c.provenance.lastKnown[string(element)].generation
+	var last generation
+	if g, _ := c.provenance.lastKnown.get(element); g != nil {
+		last = *g
+	}
+	return whileDetached || c.sumOf(element).generation > last
 }
 
 // noteGuess adds an element to the Guesses if adopt had to guess. That is so if the kernel map may
@@ -240,7 +240,7 @@ func (c *Counts) noteGuess(element []byte, found []uint64, how *Counting) {
 	if !mayBeNew || how.Loader != "" || !slices.ContainsFunc(found, isCounted) {
 		return
 	}
-	if c.Sum(element) == nil && c.provenance.lastKnown[string(element)].sums == nil {
+	if c.Sum(element) == nil && c.provenance.lastKnown.find(element) == 0 {
 		return
 	}
 	c.guesses.Elements++

@@ -82,7 +82,7 @@ func (c *Counts) merge(e crdt.Entry) (crdt.Slot, bool, error) {
 	element := elementOf(e.Key)
 	isBase := authorOf(e.Key) == baseAuthor
 	var latest generation
-	if s := c.sums[string(element)]; s != nil {
+	if s, known := c.findSum(element); known {
 		latest = s.generation
 	} else {
 		latest = c.baseGeneration(element)
@@ -108,7 +108,7 @@ func (c *Counts) merge(e crdt.Entry) (crdt.Slot, bool, error) {
 	if !won {
 		return slot, false, err
 	}
-	c.sums[string(element)].generation = latest
+	c.sumOf(element).generation = latest
 	if isBase || latest > before {
 		// Release 0.6.0 learns of a reset only by these tombstones.
 		ownReset := isBase && !e.Deleted && e.Version.Member == c.Map.member
@@ -191,11 +191,11 @@ func (c *Counts) Deleted(tombstone crdt.Entry, how *Counting, wall int64) {
 // tombstone. Each member that learns of the delete in time makes the same base, and a repeated call
 // begins no further generation.
 func (c *Counts) resetByDelete(element []byte, deleted crdt.Version) {
-	s := c.sums[string(element)]
+	s, known := c.findSum(element)
 	own := deleted.Member == c.Map.member
 	base, _ := c.entry(element, baseAuthor)
 	isNew := !base.Deleted || base.Version.Time.Wall < deleted.Time.Wall
-	hasShares := s != nil && s.live != 0
+	hasShares := known && s.live != 0
 	concernsThisMember := own || hasShares
 	if !isNew || !concernsThisMember || deleted.Time.Wall < c.Map.Stamps.Watermark() {
 		return
@@ -212,8 +212,8 @@ func (c *Counts) End(element []byte) { c.end(element, true) }
 
 // end is End, but sends the tombstone of this host's share only if sendOwn is set.
 func (c *Counts) end(element []byte, sendOwn bool) {
-	s := c.sums[string(element)]
-	if s == nil {
+	s, known := c.findSum(element)
+	if !known {
 		return
 	}
 	if s.live > 0 {
@@ -221,8 +221,8 @@ func (c *Counts) end(element []byte, sendOwn bool) {
 			c.drop(e, sendOwn && authorOf(e.Key) == c.author)
 		}
 	}
-	s.unsent = nil
+	c.unsent.remove(element)
 	if !s.due {
-		delete(c.sums, string(element))
+		c.removeSum(element)
 	}
 }
