@@ -216,7 +216,8 @@ func (x *countsFeature) exchange(c *counts, exchanged func(element []byte)) {
 		how.Exchanged = x.host.Now()
 		c.err = nil
 		how.Idle = b.State.Conns.Stale.Applies() && !how.Windows && x.isIdle()
-		for _, op := range ops {
+		for i := range c.sums.Prefetched(len(ops), func(i int) []byte { return ops[i].Key }) {
+			op := ops[i]
 			missing := errors.Is(op.Err, mapwatch.ErrNotFound)
 			if !missing {
 				exchanged(op.Key)
@@ -399,7 +400,7 @@ func (c *counts) written(r reconcile.Ready) {
 
 // touch makes the elements of r.Write get the counts of all hosts in the next exchange.
 func (c *counts) touch(r reconcile.Ready) {
-	for i := range r.Write {
+	for i := range c.sums.Prefetched(len(r.Write), func(i int) []byte { return r.Write[i].Key }) {
 		if !r.Write[i].Delete {
 			c.sums.Touch(r.Write[i].Key)
 		}

@@ -109,7 +109,11 @@ func (s *countScan) read(chunk scan.Chunk) {
 	c := s.c
 	s.x.exchange(c, c.recount) // Only the chunk's elements may be in the exchange below.
 	var differing []int
-	for i := range chunk.Len {
+	element := func(i int) []byte {
+		key, _ := s.sharedKey(chunk.Key(i))
+		return key
+	}
+	for i := range c.sums.Prefetched(chunk.Len, element) {
 		key, known := s.sharedKey(chunk.Key(i))
 		if known && s.differs(&chunk, i, key) {
 			c.sums.Read(key)
@@ -128,7 +132,7 @@ func (s *countScan) read(chunk scan.Chunk) {
 		return
 	}
 	for _, i := range differing {
-		key, _ := s.sharedKey(chunk.Key(i))
+		key := element(i)
 		// Change scans do not know what a full scan has read.
 		isSettled := s.kind.Changes && !s.differs(&chunk, i, key)
 		if !isSettled && !c.sums.Waits(key) {

@@ -213,6 +213,31 @@ func (c *Counts) sumOf(element []byte) sum {
 	return s
 }
 
+// Prefetched yields the numbers below n. It loads the state of each element(i) ahead, so that the CPU
+// waits for memory once for many elements. In a large map, that wait is most of an element's cost.
+func (c *Counts) Prefetched(n int, element func(i int) []byte) iter.Seq[int] {
+	return func(yield func(int) bool) {
+		for i := range n {
+			if i%PrefetchKeys == 0 {
+				c.sums.prefetch(n-i, func(ahead int) []byte { return element(i + ahead) })
+			}
+			if !yield(i) {
+				return
+			}
+		}
+	}
+}
+
+// prefetch implements Map.Prefetch for the Map of a Counts. A key may have any size.
+func (c *Counts) prefetch(n int, key func(i int) []byte) {
+	c.sums.prefetch(n, func(i int) []byte {
+		if len(key(i)) != len(c.key) {
+			return nil
+		}
+		return elementOf(key(i))
+	})
+}
+
 // removeSum removes the state of an element, which must not be due.
 func (c *Counts) removeSum(element []byte) {
 	c.readings.remove(element)

@@ -19,6 +19,8 @@ type elementTable[T any] struct {
 	pages []elementPage[T]
 	end   rowID // No row above end was ever used.
 	free  []rowID
+
+	prefetched uint64 // keeps the compiler from removing the reads of prefetch
 }
 
 // rowID names a row of an elementTable, from 1 up. 0 stands for no row.
@@ -78,6 +80,25 @@ func (t *elementTable[T]) find(key []byte) rowID {
 		id = t.cell(id).next
 	}
 	return id
+}
+
+// prefetch loads the rows of the next keys into the CPU's cache, as Map.Prefetch does for entries.
+// It has several loops, because a CPU looks only a few instructions ahead.
+func (t *elementTable[T]) prefetch(n int, key func(i int) []byte) {
+	n = min(n, PrefetchKeys)
+	var hashes [PrefetchKeys]uint32
+	var rows [PrefetchKeys]rowID
+	for i := range n {
+		hashes[i] = t.hash(key(i))
+	}
+	for i, hash := range hashes[:n] {
+		rows[i] = t.first[hash]
+	}
+	for _, id := range rows[:n] {
+		if _, numbers := t.at(id); len(numbers) > 0 {
+			t.prefetched += numbers[0] + uint64(t.key(id)[0]) + uint64(t.cell(id).next)
+		}
+	}
 }
 
 // get is at for the row of a key.

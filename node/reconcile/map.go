@@ -145,7 +145,12 @@ const PrefetchKeys = 128
 
 // Prefetch loads the memory of the next keys, key(0) to key(n-1), into the CPU's cache, for at most PrefetchKeys keys. The CPU
 // then waits for memory once for all keys, instead of once for each.
-func (m *Map) Prefetch(n int, key func(i int) []byte) { m.keys.prefetch(m.prefetchEntries(n, key)) }
+func (m *Map) Prefetch(n int, key func(i int) []byte) {
+	m.keys.prefetch(m.prefetchEntries(n, key))
+	if m.totals != nil {
+		m.totals.prefetch(n, key)
+	}
+}
 
 // prefetchEntries is Prefetch for the store alone. It returns the result of crdt.Store.Prefetch.
 func (m *Map) prefetchEntries(n int, key func(i int) []byte) []crdt.Slot {
