@@ -373,6 +373,7 @@ func TestFloodWithCountsIsNotRenewed(t *testing.T) {
 		if renewed > keys/10 {
 			t.Errorf("%d renewals for %d keys", renewed, keys)
 		}
+		hosts[0].Rig.WantSync(t, true, "", "")
 	})
 }
 
