@@ -10,17 +10,11 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/internal/sizing"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/node/status"
-)
-
-// These are the figures of "Size the hosts" in docs/deploy.md, for maps with few deletes.
-const (
-	emptyAgentBytes    = 40 << 20
-	entryOverheadBytes = 60
-	// While a map fills, garbage and queues raise its memory to fillFactor times the final amount.
-	fillFactor = 2
 )
 
 // In cgroup version 1, a limit above unlimited means that there is none.
@@ -56,12 +50,12 @@ func memoryLimit(root fs.FS) (limit int64) {
 	return limit
 }
 
-// memoryWarning returns a warning if full maps of these shapes would not fit the limit, and else "".
-func memoryWarning(limit int64, shapes []mapwatch.Shape) string {
-	need := int64(emptyAgentBytes)
-	for _, s := range shapes {
-		need += fillFactor * int64(s.MaxEntries) * int64(s.KeyBytes+s.ValueBytes+entryOverheadBytes)
-	}
+// memoryWarning returns a warning if these maps would not fit the limit once they are full, and else "".
+func memoryWarning(limit int64, maps []sizing.Map) string {
+	// Only the user knows whether a client reaches several hosts. Assuming that all members count in
+	// each element would give most large clusters a false warning.
+	const countingHosts = 1
+	need := sizing.PeakBytes(maps, countingHosts)
 	if limit == 0 || need <= limit {
 		return ""
 	}
@@ -87,7 +81,7 @@ func (w *memoryWatch) checkTargets(c node.Config) {
 		return // node.New reports this error, and the errors that the code below ignores.
 	}
 	defer kernel.Close()
-	var shapes []mapwatch.Shape
+	var maps []sizing.Map
 	here, _ := option.InForce(c.Maps, c.Node)
 	for _, m := range here {
 		targets := []string{m.Target}
@@ -97,26 +91,44 @@ func (w *memoryWatch) checkTargets(c node.Config) {
 		}
 		for _, target := range targets {
 			if open, err := kernel.Open(target); err == nil {
-				shapes = append(shapes, open.Shape())
+				maps = append(maps, configuredSize(open.Shape(), m.FieldList))
 				open.Close()
 			}
 		}
 	}
-	w.check(shapes)
+	w.check(maps)
+}
+
+// configuredSize describes a kernel map that has these fields in the configuration.
+func configuredSize(shape mapwatch.Shape, fields []schema.Field) sizing.Map {
+	size := sizing.Map{Shape: shape}
+	for _, f := range fields {
+		if f.Kind == schema.Count {
+			size.Counters++
+			size.Windows = f.Since != ""
+		}
+	}
+	return size
 }
 
 // checkStatus compares the limit with the maps in a status, which include maps that appeared after
 // the start.
 func (w *memoryWatch) checkStatus(s node.Status) {
-	var shapes []mapwatch.Shape
-	for _, m := range s.Maps {
-		shapes = append(shapes, mapwatch.Shape{KeyBytes: m.KeyBytes, ValueBytes: m.ValueBytes, MaxEntries: m.MaxEntries})
+	if w.limit == 0 {
+		return
 	}
-	w.check(shapes)
+	var maps []sizing.Map
+	for _, m := range s.Maps {
+		shape := mapwatch.Shape{Type: m.Type, KeyBytes: m.KeyBytes, ValueBytes: m.ValueBytes, MaxEntries: m.MaxEntries}
+		counters := schema.Describe(m.Fields).Counters
+		hasWindows := len(counters) > 0 && counters[0].Since
+		maps = append(maps, sizing.Map{Shape: shape, Counters: len(counters), Windows: hasWindows})
+	}
+	w.check(maps)
 }
 
-func (w *memoryWatch) check(shapes []mapwatch.Shape) {
-	text := memoryWarning(w.limit, shapes)
+func (w *memoryWatch) check(maps []sizing.Map) {
+	text := memoryWarning(w.limit, maps)
 	if text == "" {
 		w.board.Clear(status.CodeMemoryLimit, "")
 		return
