@@ -56,6 +56,7 @@ func rows() []row {
 		{"inplace", inPlaceRow},
 		{"busymap", busyMapRow},
 		{"counters", countersRow},
+		{"joincounts", joinCountsRow},
 		{"maps", mapsRow},
 		{"packets", packetsRow},
 		{"numbers", numbersRow},
