@@ -18,6 +18,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/api/fake"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // These are the numbers of requests that release 0.7.0 served at once.
@@ -65,7 +66,7 @@ func (n busyNode) StatusWithin(context.Context, time.Duration) (node.Status, err
 	return fake.Sick(), nil
 }
 
-func (n busyNode) Entries(_ context.Context, _ string, _ bool, fn func([]node.Entry) error) error {
+func (n busyNode) Select(_ context.Context, _ string, _ status.Query, fn func([]node.Entry) error) error {
 	return endless(fn)
 }
 

@@ -3,6 +3,7 @@ package api
 import (
 	"encoding/hex"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net/http"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/api/fake"
 	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/internal/inspect"
 	"github.com/mapgossip/mapgossip/node/status"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
@@ -48,6 +50,40 @@ func TestSearch(t *testing.T) {
 			"after=x": "not hex", "after=00&before=00": "exclude each other", "tombstones=maybe": "want 0 or 1"} {
 			if w := get(t, a.Node, http.MethodGet, "/v1/maps/flows/search?"+query); w.Code != http.StatusBadRequest || !strings.Contains(w.Body.String(), want) {
 				t.Errorf("%s: %d %s, want 400 and %q", query, w.Code, w.Body, want)
+			}
+		}
+	})
+}
+
+// TestListingHasFilterOfSearch: both routes select the same entries, and refuse the same filters.
+func TestListingHasFilterOfSearch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		a := c.add(1000)
+		c.add(1000)
+		pass(5 * time.Second)
+		for i := range 40 {
+			c.nodes[i%2].write(t, i, i%4)
+		}
+		pass(5 * time.Second)
+		const one, low = "q=value=0000000000000001", "key=0x0000000000000000/0xfffffffffffffff8"
+		for query, want := range map[string]int{one: 10, low: 8, one + "&" + low: 2, low + "&key=0x0000000000000009": 9, "writer=n0": 20} {
+			var page status.Page
+			var listed []status.Entry
+			search := get(t, a.Node, http.MethodGet, "/v1/maps/flows/search?"+query)
+			listing := get(t, a.Node, http.MethodGet, "/v1/maps/flows/entries?array=1&"+query)
+			err := errors.Join(json.Unmarshal(search.Body.Bytes(), &page), json.Unmarshal(listing.Body.Bytes(), &listed))
+			slices.SortFunc(listed, func(a, b status.Entry) int { return strings.Compare(a.Key, b.Key) })
+			if err != nil || len(listed) != want || !slices.Equal(listed, page.Entries) {
+				t.Errorf("%s: %d listed and %d found, want the same %d: %v", query, len(listed), len(page.Entries), want, err)
+			}
+			if confirms := listing.Header().Get(inspect.FilterHeader) != ""; confirms != strings.Contains(query, "q=") {
+				t.Errorf("%s: confirms a filter: %t", query, confirms)
+			}
+		}
+		for _, query := range []string{"q=nonsense", "q=value=x", "q=1;x", "key=x"} {
+			if w := get(t, a.Node, http.MethodGet, "/v1/maps/flows/entries?"+query); w.Code != http.StatusBadRequest {
+				t.Errorf("%s: %d %s, want 400", query, w.Code, w.Body)
 			}
 		}
 	})

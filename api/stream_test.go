@@ -15,6 +15,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/api/fake"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // sourceNode sends the changes and entries of a test.
@@ -22,7 +23,7 @@ type sourceNode struct {
 	fake.Node
 	changes chan node.Change
 	entries func(fn func([]node.Entry) error) error
-	ended   chan error // what Entries returned
+	ended   chan error // what Select returned
 }
 
 func (n sourceNode) Follow(ctx context.Context, _ string, fn func(node.Change) error) error {
@@ -38,7 +39,7 @@ func (n sourceNode) Follow(ctx context.Context, _ string, fn func(node.Change) e
 	}
 }
 
-func (n sourceNode) Entries(_ context.Context, _ string, _ bool, fn func([]node.Entry) error) error {
+func (n sourceNode) Select(_ context.Context, _ string, _ status.Query, fn func([]node.Entry) error) error {
 	err := n.entries(fn)
 	n.ended <- err
 	return err

@@ -137,13 +137,10 @@ func (f *form) page(ctx context.Context, p *status.Page) (any, error) {
 	return inspect.TypedPage{Entries: entries, Matches: p.Matches, Offset: p.Offset, Previous: p.Previous, Next: p.Next}, nil
 }
 
-// sendEntries sends the wanted entries of a map.
-func (f *form) sendEntries(ctx context.Context, mapName string, tombstones bool, wants func(key string) bool, send func(any) error) error {
-	return f.server.node.Entries(ctx, mapName, tombstones, func(chunk []node.Entry) error {
+// sendEntries sends the entries of a map that match q.
+func (f *form) sendEntries(ctx context.Context, mapName string, q status.Query, send func(any) error) error {
+	return f.server.node.Select(ctx, mapName, q, func(chunk []node.Entry) error {
 		for i := range chunk {
-			if !wants(chunk[i].Key) {
-				continue
-			}
 			e, err := f.entry(ctx, &chunk[i])
 			if err == nil {
 				err = send(e)

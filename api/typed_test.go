@@ -26,6 +26,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/node/status"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
@@ -354,7 +355,7 @@ type halfListing struct{ retyped }
 
 var zeroEntry = node.Entry{Map: "flows", Key: "0000000000000000", Value: "0000000000000000"}
 
-func (halfListing) Entries(_ context.Context, _ string, _ bool, fn func([]node.Entry) error) error {
+func (halfListing) Select(_ context.Context, _ string, _ status.Query, fn func([]node.Entry) error) error {
 	return errors.Join(fn([]node.Entry{zeroEntry}), node.ErrStopped)
 }
 

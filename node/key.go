@@ -10,6 +10,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/keytext"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // ParseKey returns the key that a text stands for. It reads Entry.Key, Entry.KeyText, and the forms
@@ -41,9 +42,9 @@ func (n *Node) ParseKey(ctx context.Context, mapName, text string) ([]byte, erro
 		return err == nil, err
 	}
 	each := func(visit func(key []byte) error) error {
-		return n.Entries(ctx, mapName, false, func(some []Entry) error {
+		return n.Select(ctx, mapName, status.Query{Keys: []string{text}}, func(some []Entry) error {
 			for _, e := range some {
-				key, _ := hex.DecodeString(e.Key) // Entries wrote it
+				key, _ := hex.DecodeString(e.Key) // Select wrote it
 				if err := visit(key); err != nil {
 					return err
 				}

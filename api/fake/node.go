@@ -93,17 +93,6 @@ func (f Node) Entry(_ context.Context, mapName string, key []byte) (node.Entry, 
 	}
 	return Entry(), f.known(mapName)
 }
-func (f Node) Entries(_ context.Context, mapName string, tombstones bool, fn func([]node.Entry) error) error {
-	if err := f.known(mapName); err != nil {
-		return err
-	}
-	chunk := []node.Entry{Entry()}
-	chunk[0].Kernel = nil
-	if tombstones {
-		chunk = append(chunk, node.Entry{Map: "flows", Key: "00000001", Deleted: true, Node: "lb-1", Time: Now().Add(-time.Minute)})
-	}
-	return fn(chunk)
-}
 func (f Node) Follow(_ context.Context, mapName string, fn func(node.Change) error) error {
 	if err := f.known(mapName); err != nil {
 		return err

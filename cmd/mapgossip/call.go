@@ -17,7 +17,6 @@ import (
 	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/internal/config"
 	"github.com/mapgossip/mapgossip/internal/phrase"
-	"github.com/mapgossip/mapgossip/node"
 )
 
 // call is one run of a command: its flags, with the environment behind them, and where
@@ -179,9 +178,6 @@ func showRows[T any](ctx context.Context, c *call, t *types, w io.Writer, answer
 	for a, err := range answers {
 		if err != nil {
 			return err
-		}
-		if e, isEntry := any(&a.Value).(*node.Entry); isEntry && !t.wantsValue(e) {
-			continue
 		}
 		n.Add(1)
 		if c.typed {

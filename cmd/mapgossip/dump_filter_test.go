@@ -1,19 +1,25 @@
 package main
 
 import (
-	"cmp"
+	"context"
 	"encoding/hex"
+	"hash/maphash"
 	"io"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/api/fake"
-	"github.com/mapgossip/mapgossip/internal/keytext"
+	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/inspect"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/node/reconcile"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 func natMap() api.Map {
@@ -24,7 +30,32 @@ func natMap() api.Map {
 	return api.Map{MapStatus: node.MapStatus{Name: "nat", Type: "hash", KeyBytes: 4, ValueBytes: 4}, KeyLayout: pair("sport", "dport"), ValueLayout: pair("public_port", "dport")}
 }
 
-// TestDumpFiltersValues: terms about the value and about the key combine, in tables and in JSON.
+// untypedMap is the inspect.Source of an agent that cannot read the map's types.
+type untypedMap struct {
+	t       *testing.T
+	entries []node.Entry
+}
+
+func (untypedMap) Name() string                { return "nat" }
+func (untypedMap) AddSum(*reconcile.Copy)      {}
+func (untypedMap) Entryless() []reconcile.Copy { return nil }
+
+func (m untypedMap) Read(_ context.Context, f func(inspect.Map) error) error {
+	shape := mapwatch.Shape{KeyBytes: 4, ValueBytes: 4}
+	state := reconcile.New(shape, reconcile.Options{}, "self", crdt.NewClock(time.Hour), maphash.MakeSeed())
+	for _, e := range m.entries {
+		key, _ := hex.DecodeString(e.Key)
+		value, _ := hex.DecodeString(e.Value)
+		version := crdt.Version{Time: crdt.Timestamp{Wall: 1000}, Member: e.Node}
+		if _, _, err := state.Receive(crdt.Entry{Key: key, Value: value, Deleted: e.Deleted, Version: version}, e.Node, false, 1); err != nil {
+			m.t.Error(err)
+		}
+	}
+	return f(inspect.Map{Shape: shape, Counts: m, State: state})
+}
+
+// TestDumpFiltersValues: terms about the value and about the key combine, in tables and in JSON. The
+// agent applies them, even if only the command has the types.
 func TestDumpFiltersValues(t *testing.T) {
 	entries := []node.Entry{
 		{Node: "host-a", Key: "000101bb", Value: "4e2a0050"}, // 1, 443: 20010, 80
@@ -40,16 +71,16 @@ func TestDumpFiltersValues(t *testing.T) {
 			maps.ServeHTTP(w, r)
 			return
 		}
-		// The agent filters by the key, and the command by the value.
-		keys, err := keytext.Parse(cmp.Or(r.URL.Query().Get("key"), "0x00000000/0x00000000"), mapwatch.Shape{KeyBytes: 4}, layout.Layout{})
-		if err != nil {
-			t.Error(err)
-		}
-		for _, e := range entries {
-			e.Time = fake.Now()
-			if key, _ := hex.DecodeString(e.Key); keys.Match(key) {
+		q := status.Query{Text: r.URL.Query().Get("q"), Keys: r.URL.Query()["key"], Tombstones: true}
+		w.Header().Set(inspect.FilterHeader, "1")
+		err := inspect.Entries(r.Context(), untypedMap{t, entries}, q, func(some []node.Entry) error {
+			for _, e := range some {
 				_, _ = io.WriteString(w, text(t, e))
 			}
+			return nil
+		})
+		if err != nil {
+			t.Error(err)
 		}
 	}))
 	for args, want := range map[string]string{
@@ -79,11 +110,11 @@ func TestDumpFiltersValues(t *testing.T) {
 		}
 	}
 	for args, want := range map[string]string{
-		"nat port=1":            "map nat has no field port: its key has sport, dport, and its value has public_port, dport",
-		"nat public_port=70000": `value "public_port=70000" of map nat: public_port: `,
+		"nat port=1":            "map nat: the map has no field port: its key has sport, dport, and its value has public_port, dport",
+		"nat public_port=70000": `map nat: value "public_port=70000": public_port: `,
 		"nat value.sport=1":     "there is no such field (there are public_port, dport)",
-		"nat sport=x":           `key "sport=x" of map nat: `,
-		"nat ,":                 `key "," of map nat: `,
+		"nat sport=x":           `map nat: key "sport=x": `,
+		"nat ,":                 `map nat: key ",": `,
 		"nat value=":            "value= has nothing after it",
 		"raw value.port=1":      "there are no types",
 	} {
@@ -93,16 +124,35 @@ func TestDumpFiltersValues(t *testing.T) {
 	}
 }
 
-// FuzzDumpFilter: a filter is refused, or restricts the key or the value.
-func FuzzDumpFilter(f *testing.F) {
-	for _, seed := range []string{"public_port=1", "key.dport=1, value = {dport: 2}", `value="a, b=]"`, "value.=", "key=", "=", "} value=0x0000/0xffff"} {
-		f.Add(seed)
-	}
-	f.Fuzz(func(t *testing.T, filter string) {
-		of := &types{asked: true, about: natMap()}
-		if err := of.readFilter(t.Context(), []string{filter}); err == nil && !of.filters() {
-			t.Errorf("%q is accepted, and filters nothing", filter)
+// An agent that ignores a filter lists all entries. The command must not print them as matches.
+func TestDumpRefusesIgnoredFilter(t *testing.T) {
+	at := agentAt(t, answers{"GET /v1/maps/nat": text(t, natMap()), "GET /v1/maps/nat/entries?q=value%3D0x00010000%2F0xffff0000": text(t, fake.Entry())})
+	for _, format := range []string{"table", "json", "typed", "list"} {
+		r := invoke(t, nil, "dump", "-o", format, "--http", at, "nat", "public_port=1")
+		if r.code != exitFailed || r.stdout != "" || !strings.Contains(r.stderr, "too old for this filter") {
+			t.Errorf("%s: %+v, want a refusal", format, r)
 		}
-		of.wantsValue(&node.Entry{Key: "00000000", Value: hex.EncodeToString([]byte(filter))})
-	})
+	}
+}
+
+// A listing reads the whole map, so get asks for only one, however many keys match.
+func TestGetListsOnce(t *testing.T) {
+	var listings atomic.Int64
+	keys := []string{"000101bb", "000201bb", "000301bb"}
+	at := agentAt(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if !strings.HasSuffix(r.URL.Path, "/entries") {
+			_, _ = io.WriteString(w, text(t, natMap()))
+			return
+		}
+		listings.Add(1)
+		for _, key := range keys {
+			_, _ = io.WriteString(w, text(t, node.Entry{Key: key, ValueText: "1"}))
+		}
+	}))
+	r := invoke(t, nil, "get", "-o", "json", "--http", at, "nat", "dport=443")
+	for _, key := range keys {
+		if strings.Count(r.stdout, key) != 1 || listings.Load() != 1 {
+			t.Errorf("%d listings, want one with the key %s: %+v", listings.Load(), key, r)
+		}
+	}
 }

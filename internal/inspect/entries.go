@@ -3,9 +3,13 @@ package inspect
 import (
 	"context"
 	"encoding/hex"
+	"errors"
+	"fmt"
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
+	"github.com/mapgossip/mapgossip/internal/keytext"
+	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 	"github.com/mapgossip/mapgossip/node/status"
 )
@@ -24,21 +28,19 @@ type chunk struct {
 	memory  []byte // memory backs the keys and values of entries.
 }
 
-// Entries calls fn with all entries of a map, one chunk at a time and in no particular order. An
-// entry that is added or removed during the call may or may not be passed. See also
-// node.Node.Entries.
-func Entries(ctx context.Context, from Source, tombstones bool, fn func([]status.Entry) error) error {
-	p := printer{mapName: from.Name()}
-	var kernel hostmap.Map
-	pass := func(copies []reconcile.Copy) error {
-		if len(copies) == 0 {
-			return nil
-		}
-		p.use(kernel)
+// Entries calls fn with the entries of a map that match q, one chunk at a time and in no particular
+// order. It formats no other entries, and ignores q's cursor and limit. An entry that is added or
+// removed during the call may or may not be passed. See also node.Node.Entries.
+func Entries(ctx context.Context, from Source, q status.Query, fn func([]status.Entry) error) error {
+	l, err := newListing(ctx, from, q)
+	if err != nil {
+		return err
+	}
+	return l.each(ctx, func(copies []reconcile.Copy) error {
 		entries := make([]status.Entry, len(copies))
-		fields := p.fields.Fingerprint()
+		fields := l.fields.Fingerprint()
 		for i := range copies {
-			entries[i] = p.listed(copies[i])
+			entries[i] = l.listed(copies[i])
 			if e := &entries[i]; fields != "" && !e.Deleted {
 				e.SharedKey = hex.EncodeToString(copies[i].Key)
 				e.SharedValue = hex.EncodeToString(copies[i].Value)
@@ -46,34 +48,97 @@ func Entries(ctx context.Context, from Source, tombstones bool, fn func([]status
 			}
 		}
 		return fn(entries)
+	})
+}
+
+// A listing is one pass over the entries of a map that match a query.
+type listing struct {
+	printer
+	from         Source
+	query        status.Query
+	filter       filter
+	shared, host mapwatch.Shape
+	end          crdt.Slot // A fixed end stops the pass even if the map grows faster than it is read.
+}
+
+var errReplaced = errors.New("the map got another layout while it was read: try again")
+
+// newListing returns an error that wraps keytext.ErrKey if q has no filter for the map.
+func newListing(ctx context.Context, from Source, q status.Query) (*listing, error) {
+	l := &listing{printer: printer{mapName: from.Name()}, from: from, query: q}
+	var kernel hostmap.Map
+	err := from.Read(ctx, func(m Map) error {
+		kernel = m.Kernel
+		l.declared = m.Declared
+		l.end = m.State.Store.Slots()
+		l.shared = m.Shape
+		l.host = m.Shape
+		if kernel != nil {
+			watched := kernel.Watched()[0].Shape()
+			l.host.KeyBytes = watched.KeyBytes
+			l.host.ValueBytes = watched.ValueBytes
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
 	}
+	l.use(kernel)
+	l.filter, err = parseFilter(&q, &keytext.Types{Shape: l.host, Key: l.key, Value: l.value, Declared: l.declared})
+	if err != nil {
+		return nil, fmt.Errorf("filter of map %s: %w", l.mapName, err)
+	}
+	return l, nil
+}
+
+// each calls visit with the matches of each chunk that has any. They are valid until visit returns.
+func (l *listing) each(ctx context.Context, visit func([]reconcile.Copy) error) error {
 	var c chunk
-	var next, end crdt.Slot
-	for begun := false; !begun || next < end; begun = true {
+	var next crdt.Slot
+	for isLast := false; !isLast; {
 		if ctx.Err() != nil { // Read can succeed although ctx has ended.
 			return context.Cause(ctx)
 		}
-		if err := from.Read(ctx, func(m Map) error {
-			if !begun { // A fixed end stops the loop even if the map grows faster than fn reads.
-				end = m.State.Store.Slots()
+		isLast = next >= l.end
+		var kernel hostmap.Map
+		err := l.from.Read(ctx, func(m Map) error {
+			if m.Shape.KeyBytes != l.shared.KeyBytes || m.Shape.ValueBytes != l.shared.ValueBytes {
+				return errReplaced
 			}
-			kernel, p.declared, p.expire, next = m.Kernel, m.Declared, m.Expire, c.fill(m, next, end, tombstones)
+			kernel = m.Kernel
+			l.declared = m.Declared
+			l.expire = m.Expire
+			if isLast {
+				c.entries = m.Counts.Entryless()
+			} else {
+				next = c.fill(m, next, l.end, l.query.Tombstones)
+			}
 			return nil
-		}); err != nil {
+		})
+		if err != nil {
 			return err
 		}
-		if err := pass(c.entries); err != nil {
-			return err
+		l.use(kernel)
+		if matches := l.matches(c.entries); len(matches) > 0 {
+			if err := visit(matches); err != nil {
+				return err
+			}
 		}
 	}
-	var counted []reconcile.Copy
-	if err := from.Read(ctx, func(m Map) error {
-		kernel, counted = m.Kernel, m.Counts.Entryless()
-		return nil
-	}); err != nil {
-		return err
+	return nil
+}
+
+// matches returns the copies that match the query, in the memory of copies.
+func (l *listing) matches(copies []reconcile.Copy) []reconcile.Copy {
+	matches := copies[:0]
+	for i := range copies {
+		c := &copies[i]
+		hasWriter := l.query.Writer == "" || c.Version.Member == l.query.Writer
+		if hasWriter && l.filter.matches(&c.Entry, l.fields) {
+			matches = append(matches, *c)
+		}
 	}
-	return pass(counted)
+	return matches
 }
 
 // fill copies the entries from slot next up to slot end, within ChunkSlots and chunkBytes. It returns

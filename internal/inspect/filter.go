@@ -1,6 +1,7 @@
 package inspect
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"net/netip"
@@ -12,14 +13,8 @@ import (
 	"github.com/mapgossip/mapgossip/internal/keytext"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
+	"github.com/mapgossip/mapgossip/node/status"
 )
-
-// types is what is known of a map's keys and values, in host form.
-type types struct {
-	shape      mapwatch.Shape
-	declared   keytext.Declaration
-	key, value layout.Layout
-}
 
 // A filter matches the entries that all of its terms match.
 type filter []term
@@ -29,94 +24,95 @@ type term struct{ key, value []test }
 
 type test func(b []byte) bool
 
-// parseFilter reads one term, or several with commas or blanks between them. A term is
+// parseFilter reads the filter of a query by a map's types, which are in host form. The text has one
+// term, or several with commas or blanks between them. A term is
 //
-//   - a key or a pattern of keys, as 'mapgossip dump' takes it
+//   - a key or a pattern of keys, as 'mapgossip get' takes it
 //   - an address, a prefix, or the first octets of an IPv4 address. It matches each address in the key
 //     and in the value. In an LPM trie it matches the prefixes that cover it, and those within it
-//   - FIELD=VALUE, for a field of the key or of the value
-//   - value=VALUE, for the whole value, as 'mapgossip put' takes it. A text with two meanings matches both
+//   - FIELD=X for a field of the key or of the value, or key.FIELD=X and value.FIELD=X for one of them
+//   - key=X and value=X for the whole key or value. X may be several HEX/MASK with | between them
 //
-// Errors wrap keytext.ErrKey.
-func parseFilter(text string, t types) (filter, error) {
-	text = strings.TrimSpace(text)
-	if text == "" {
-		return nil, nil
-	}
-	whole, err := t.parseTerm(text)
-	if err == nil {
-		return filter{whole}, nil
-	}
-	var f filter
-	for word := range strings.FieldsSeq(strings.ReplaceAll(text, ",", " ")) {
-		one, err := t.parseTerm(word)
+// A term with several meanings matches each of them. Errors wrap keytext.ErrKey.
+func parseFilter(q *status.Query, t *keytext.Types) (f filter, err error) {
+	if len(q.Keys) > 0 {
+		keys, err := t.ParseKeys(q.Keys)
 		if err != nil {
 			return nil, err
 		}
-		f = append(f, one)
+		f = append(f, term{key: []test{keys.Match}})
 	}
-	if len(f) == 0 {
-		return nil, err
+	if strings.TrimSpace(q.Text) == "" {
+		return f, nil
+	}
+	for _, text := range termsOf(q.Text, t) {
+		whole, err := parseTerm(text, t)
+		if err == nil {
+			f = append(f, whole)
+			continue
+		}
+		words := strings.Fields(strings.ReplaceAll(text, ",", " "))
+		if len(words) == 0 {
+			return nil, err
+		}
+		for _, word := range words {
+			one, err := parseTerm(word, t)
+			if err != nil {
+				return nil, err
+			}
+			f = append(f, one)
+		}
 	}
 	return f, nil
 }
 
-func (t *types) parseTerm(text string) (term, error) {
-	var found term
+// parseTerm returns a test for each meaning of a term. If no meaning parses, the error is that of the
+// likeliest one.
+func parseTerm(text string, t *keytext.Types) (found term, err error) {
 	prefix := parseAddress(text)
-	if prefix.IsValid() && !keytext.ParsePrefix(text).IsValid() && t.declared.Kind != keytext.Text {
+	if prefix.IsValid() && !keytext.ParsePrefix(text).IsValid() && t.Declared.Kind != keytext.Text {
 		text = prefix.String()
 	}
-	keys, err := t.declared.Parse(text, t.shape, t.key)
-	if err == nil {
-		found.key = append(found.key, keys.Match)
+	meanings, err := meaningsOf(text, t)
+	for _, m := range meanings {
+		matches, failure := m.parse(t, keytext.SearchValues)
+		switch {
+		case failure != nil:
+			err = cmp.Or(err, failure)
+		case m.ofValue:
+			found.value = append(found.value, matches.Match)
+		default:
+			found.key = append(found.key, matches.Match)
+		}
 	}
 	if prefix.IsValid() {
-		switch data := t.shape.KeyBytes - 4; {
-		case t.shape.Type == mapwatch.TypeLPMTrie && (data == 4 || data == 16):
-			found.key = append(found.key, overlaps(prefix))
-		case t.declared.Kind != "": // The declaration knows the byte order, which the type may not.
-		case t.key.Known():
-			found.key = appendAddressTests(found.key, prefix, layout.Field{Layout: t.key})
-		case err != nil: // The key's type is unknown, so try the address at every fourth byte.
-			for at, size := 0, prefix.Addr().BitLen()/8; at+size <= t.shape.KeyBytes; at += 4 {
-				found.key = append(found.key, within(prefix, at, size))
-			}
-		}
-		found.value = appendAddressTests(nil, prefix, layout.Field{Layout: t.value})
+		found.addAddress(prefix, t)
 	}
-	valueTests, valueErr := t.parseValue(text)
-	found.value = append(found.value, valueTests...)
-	switch {
-	case len(found.key)+len(found.value) > 0:
-		return found, nil
-	case valueErr != nil:
-		return term{}, fmt.Errorf("search for %q: %w; as a value: %w", keytext.Shorten(text), err, valueErr)
+	if len(found.key)+len(found.value) == 0 {
+		return term{}, malformed{err}
 	}
-	return term{}, fmt.Errorf("search for %q: %w", keytext.Shorten(text), err)
+	return found, nil
 }
 
-// parseValue returns a test for each meaning that a term has for values: FIELD=VALUE, and
-// value=VALUE for the whole value. It returns no test and no error if the term is not about values.
-func (t *types) parseValue(text string) (tests []test, err error) {
-	var meanings []string
-	if len(t.value.Fields) > 0 && strings.ContainsAny(text, "=:") {
-		// An address has colons too, so the type must read the text as fields.
-		if _, _, err = t.value.ParsePattern(text); err == nil {
-			meanings = append(meanings, text)
+// malformed is an error in a filter. It is a keytext.ErrKey, also if it is about a value.
+type malformed struct{ error }
+
+func (malformed) Is(target error) bool { return target == keytext.ErrKey }
+
+// addAddress adds a test for each address in the key and in the value.
+func (to *term) addAddress(prefix netip.Prefix, t *keytext.Types) {
+	switch data := t.Shape.KeyBytes - 4; {
+	case t.Shape.Type == mapwatch.TypeLPMTrie && (data == 4 || data == 16):
+		to.key = append(to.key, overlaps(prefix))
+	case t.Declared.Kind != "": // The declaration knows the byte order, which the type may not.
+	case t.Key.Known():
+		to.key = appendAddressTests(to.key, prefix, layout.Field{Layout: t.Key})
+	case len(to.key) == 0: // The key's type is unknown, so try the address at every fourth byte.
+		for at, size := 0, prefix.Addr().BitLen()/8; at+size <= t.Shape.KeyBytes; at += 4 {
+			to.key = append(to.key, within(prefix, at, size))
 		}
 	}
-	if whole, isWhole := strings.CutPrefix(text, "value="); isWhole {
-		meanings = append(meanings, whole)
-	}
-	for _, meaning := range meanings {
-		var values keytext.Keys
-		values, err = keytext.SearchValues(meaning, t.shape.ValueBytes, t.value)
-		if err == nil {
-			tests = append(tests, values.Match)
-		}
-	}
-	return tests, err
+	to.value = appendAddressTests(to.value, prefix, layout.Field{Layout: t.Value})
 }
 
 // parseAddress reads an address or a prefix, and takes 10.1 and 10.1. for 10.1.0.0/16. The result

@@ -10,16 +10,17 @@ import (
 	"github.com/mapgossip/mapgossip/internal/keytext"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // flowTypes returns the types of a map of connections.
-func flowTypes() types {
+func flowTypes() keytext.Types {
 	word, port := layout.Layout{Kind: layout.Int, Type: "__u32", Bytes: 4}, layout.Layout{Kind: layout.Int, Type: "__be16", Bytes: 2, Reversed: true}
 	backend := layout.Layout{Kind: layout.Struct, Bytes: 4, Fields: []layout.Field{{Name: "addr", Layout: word}}}
-	return types{
-		shape: mapwatch.Shape{KeyBytes: 10, ValueBytes: 8},
-		key:   layout.Layout{Kind: layout.Struct, Bytes: 10, Fields: []layout.Field{{Name: "saddr", Layout: word}, {Name: "daddr", Offset: 32, Layout: word}, {Name: "dport", Offset: 64, Layout: port}}},
-		value: layout.Layout{Kind: layout.Struct, Bytes: 8, Fields: []layout.Field{{Name: "mark", Layout: word}, {Name: "backend", Offset: 32, Layout: backend}}},
+	return keytext.Types{
+		Shape: mapwatch.Shape{KeyBytes: 10, ValueBytes: 8},
+		Key:   layout.Layout{Kind: layout.Struct, Bytes: 10, Fields: []layout.Field{{Name: "saddr", Layout: word}, {Name: "daddr", Offset: 32, Layout: word}, {Name: "dport", Offset: 64, Layout: port}}},
+		Value: layout.Layout{Kind: layout.Struct, Bytes: 8, Fields: []layout.Field{{Name: "mark", Layout: word}, {Name: "backend", Offset: 32, Layout: backend}}},
 	}
 }
 
@@ -29,29 +30,30 @@ func trieKey(bits uint32, address ...byte) []byte {
 
 func TestFilter(t *testing.T) {
 	flow := crdt.Entry{Key: []byte{10, 0, 0, 1, 192, 0, 2, 7, 1, 187}, Value: []byte{9, 9, 9, 9, 172, 16, 0, 5}}
-	list := func(kind string) types {
-		return types{shape: mapwatch.Shape{KeyBytes: 4, ValueBytes: 1}, declared: keytext.Declare(kind, "")}
+	list := func(kind string) keytext.Types {
+		return keytext.Types{Shape: mapwatch.Shape{KeyBytes: 4, ValueBytes: 1}, Declared: keytext.Declare(kind, "")}
 	}
-	trie := func(bytes int) types {
-		return types{shape: mapwatch.Shape{Type: mapwatch.TypeLPMTrie, KeyBytes: 4 + bytes, ValueBytes: 1}}
+	trie := func(bytes int) keytext.Types {
+		return keytext.Types{Shape: mapwatch.Shape{Type: mapwatch.TypeLPMTrie, KeyBytes: 4 + bytes, ValueBytes: 1}}
 	}
-	valued := func(size int, by layout.Layout) types {
-		return types{shape: mapwatch.Shape{KeyBytes: 4, ValueBytes: size}, value: by}
+	valued := func(size int, by layout.Layout) keytext.Types {
+		return keytext.Types{Shape: mapwatch.Shape{KeyBytes: 4, ValueBytes: size}, Value: by}
 	}
 	holding := func(value ...byte) crdt.Entry { return crdt.Entry{Key: []byte{10, 1, 2, 3}, Value: value} }
 	u32, u8 := layout.Layout{Kind: layout.Int, Type: "__u32", Bytes: 4}, layout.Layout{Kind: layout.Int, Type: "__u8", Bytes: 1}
 	one, thousand := holding(binary.NativeEndian.AppendUint32(nil, 1)...), holding(binary.NativeEndian.AppendUint16(nil, 1000)...)
 	for name, c := range map[string]struct {
-		types            types
+		types            keytext.Types
 		entry            crdt.Entry
 		yes, no, refused string // These are texts, with ; between them.
 	}{
 		"connection": {flowTypes(), flow,
 			" ;10.0.0.1;192.0.2.7;192.0.2.0/24;192.0.;192.0.2;172.16.0.5;dport=443;saddr=10.0.0.0/8,dport=443;mark=0x09090909;dport=443, mark=0x09090909;" +
+				"key.dport=443;value.mark=0x09090909 key.saddr=10.0.0.1;dport=443 value={mark: 0x09090909, backend: {addr: 172.16.0.5}};" +
 				"10.0.0.1 dport=443;backend.addr=172.16.0.5;{saddr: 10.0.0.1, dport: 443};0x0a000001c000020701bb",
-			"10.0.0.2;9.9.9.9;dport=80;daddr=10.0.0.1;dport=443 mark=1;2001:db8::1;192.1.", "nonsense;port=1;dport=x;,;300.1."},
+			"10.0.0.2;9.9.9.9;dport=80;daddr=10.0.0.1;dport=443 mark=1;2001:db8::1;192.1.;key.dport=80", "value.dport=443;key.mark=1;key=;nonsense;port=1;dport=x;,;300.1."},
 		"tombstone":      {flowTypes(), crdt.Entry{Key: flow.Key, Deleted: true}, "10.0.0.1;dport=443", "172.16.0.5;mark=0", ""},
-		"no types":       {types{shape: flowTypes().shape}, flow, "10.0.0.1;192.0.2.7;value=09090909ac100005", "0.0.1.192", "dport=443;value=09"},
+		"no types":       {keytext.Types{Shape: flowTypes().Shape}, flow, "10.0.0.1;192.0.2.7;value=09090909ac100005", "0.0.1.192", "dport=443;value=09"},
 		"untyped number": {valued(4, layout.Layout{}), one, "value=1;10.1.2.3 value=1", "value=2", "value=;value=4294967296;value=+1h"},
 		"untyped bytes":  {valued(4, layout.Layout{}), holding(10, 0, 0, 1), "value=10.0.0.1;value=0a 00 00 01;value=hex a 0 0 1;value=0a:00:00:01", "value=10.0.0.2", ""},
 		"typed number":   {valued(4, u32), one, "value=1;value=0x1;value=0x00000001", "value=2", "value=x"},
@@ -68,13 +70,13 @@ func TestFilter(t *testing.T) {
 	} {
 		for texts, want := range map[string]bool{c.yes: true, c.no: false} {
 			for text := range strings.SplitSeq(texts, ";") {
-				if f, err := parseFilter(text, c.types); err != nil || f.matches(&c.entry, nil) != want {
+				if f, err := parseFilter(&status.Query{Text: text}, &c.types); err != nil || f.matches(&c.entry, nil) != want {
 					t.Errorf("%s: %q: error %v, want a match: %t", name, text, err, want)
 				}
 			}
 		}
 		for text := range strings.FieldsFuncSeq(c.refused, func(r rune) bool { return r == ';' }) {
-			if _, err := parseFilter(text, c.types); !errors.Is(err, keytext.ErrKey) {
+			if _, err := parseFilter(&status.Query{Text: text}, &c.types); !errors.Is(err, keytext.ErrKey) {
 				t.Errorf("%s: %q: error %v, want a refusal", name, text, err)
 			}
 		}
@@ -86,12 +88,12 @@ func FuzzFilter(f *testing.F) {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		for _, of := range []types{flowTypes(), {shape: mapwatch.Shape{Type: mapwatch.TypeLPMTrie, KeyBytes: 8, ValueBytes: 1}}} {
-			filter, err := parseFilter(text, of)
+		for _, of := range []keytext.Types{flowTypes(), {Shape: mapwatch.Shape{Type: mapwatch.TypeLPMTrie, KeyBytes: 8, ValueBytes: 1}}} {
+			filter, err := parseFilter(&status.Query{Text: text}, &of)
 			if err != nil && !errors.Is(err, keytext.ErrKey) {
 				t.Fatal(err)
 			}
-			filter.matches(&crdt.Entry{Key: make([]byte, of.shape.KeyBytes), Value: make([]byte, of.shape.ValueBytes)}, nil)
+			filter.matches(&crdt.Entry{Key: make([]byte, of.Shape.KeyBytes), Value: make([]byte, of.Shape.ValueBytes)}, nil)
 		}
 	})
 }

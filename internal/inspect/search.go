@@ -6,10 +6,8 @@ import (
 	"context"
 	"encoding/binary"
 	"encoding/hex"
-	"errors"
 	"slices"
 
-	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/internal/keytext"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
@@ -21,58 +19,23 @@ import (
 // needs no index, and its memory does not grow with the map. If the text is no filter for the map,
 // the error wraps keytext.ErrKey.
 func Search(ctx context.Context, from Source, q status.Query) (status.Page, error) {
-	p := printer{mapName: from.Name()}
-	var m Map
-	var host mapwatch.Shape
-	var next, end crdt.Slot
-	var counted []reconcile.Copy
-	if err := from.Read(ctx, func(now Map) error {
-		m, end, counted = Map{Shape: now.Shape, Kernel: now.Kernel, Declared: now.Declared, Expire: now.Expire}, now.State.Store.Slots(), now.Counts.Entryless()
-		host = m.Shape
-		if m.Kernel != nil {
-			watched := m.Kernel.Watched()[0].Shape()
-			host.KeyBytes = watched.KeyBytes
-			host.ValueBytes = watched.ValueBytes
-		}
-		return nil
-	}); err != nil {
-		return status.Page{}, err
-	}
-	p.declared = m.Declared
-	p.expire = m.Expire
-	p.use(m.Kernel)
-	wanted, err := parseFilter(q.Text, types{host, m.Declared, p.key, p.value})
+	l, err := newListing(ctx, from, q)
 	if err != nil {
 		return status.Page{}, err
 	}
-	q.Limit = max(1, min(q.Limit, chunkBytes/(m.Shape.KeyBytes+m.Shape.ValueBytes)))
-	s := selection{query: q, compare: keyOrder(host, m.Declared, p.key)}
-	offer := func(copies []reconcile.Copy) {
-		for i := range copies {
-			if c := &copies[i]; (q.Writer == "" || c.Version.Member == q.Writer) && wanted.matches(&c.Entry, p.fields) {
-				s.add(c)
-			}
+	q.Limit = max(1, min(q.Limit, chunkBytes/(l.shared.KeyBytes+l.shared.ValueBytes)))
+	s := selection{query: q, compare: keyOrder(l.host, l.declared, l.key)}
+	err = l.each(ctx, func(matches []reconcile.Copy) error {
+		for i := range matches {
+			s.add(&matches[i])
 		}
+		return nil
+	})
+	if err != nil {
+		return status.Page{}, err
 	}
-	offer(counted)
-	for c := new(chunk); next < end; offer(c.entries) {
-		if ctx.Err() != nil { // Read may still succeed then.
-			return status.Page{}, context.Cause(ctx)
-		}
-		if err := from.Read(ctx, func(now Map) error {
-			if now.Shape.KeyBytes != m.Shape.KeyBytes || now.Shape.ValueBytes != m.Shape.ValueBytes {
-				return errReplaced
-			}
-			next = c.fill(now, next, end, q.Tombstones)
-			return nil
-		}); err != nil {
-			return status.Page{}, err
-		}
-	}
-	return s.page(&p), nil
+	return s.page(&l.printer), nil
 }
-
-var errReplaced = errors.New("the map got another layout during the search: search again")
 
 // keyOrder returns the order in which people expect keys: numbers by their value, and prefixes by
 // their address. The function accepts keys of any length, because a cursor comes from outside.

@@ -73,6 +73,18 @@ func orNumber(by *layout.Layout, size int) *layout.Layout {
 	return by
 }
 
+// ParseKeys returns the keys that match one of the texts, which are as for Declaration.Parse.
+func (t *Types) ParseKeys(texts []string) (all Keys, err error) {
+	for _, text := range texts {
+		keys, err := t.Declared.Parse(text, t.Shape, t.Key)
+		if err != nil {
+			return Keys{}, fmt.Errorf("key %q: %w", Shorten(text), err)
+		}
+		all = all.Or(keys)
+	}
+	return all, nil
+}
+
 // IsNull reports whether a member of a JSON object is missing or null.
 func IsNull(input json.RawMessage) bool { return len(input) == 0 || string(input) == "null" }
 

@@ -74,7 +74,7 @@ func SearchValues(text string, size int, by layout.Layout) (Keys, error) {
 	}
 	if n, differs := otherNumber(strings.TrimSpace(text), values.first(), &by); differs {
 		number, _ := ParseValues(spellNumber(n, size, &by), size, by) // An error leaves no readings.
-		values.readings = append(values.readings, number.readings...)
+		values = values.Or(number)
 	}
 	return values, nil
 }
@@ -297,6 +297,9 @@ func (k Keys) Exact() (keys [][]byte) {
 	}
 	return keys
 }
+
+// Or returns the keys that are in k or in other, for Match.
+func (k Keys) Or(other Keys) Keys { return Keys{readings: slices.Concat(k.readings, other.readings)} }
 
 // Texts returns each interpretation of the parsed text in hex, as a text that Parse accepts without
 // a type, such as 0x0a000001 or 0x0a000000/0xff000000.

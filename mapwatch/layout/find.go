@@ -37,7 +37,7 @@ func (l Layout) Find(path string) (Part, error) {
 		rest = rest[len(name):]
 		m, found := p.Layout.member(name)
 		if !found {
-			names := p.Layout.fieldNames()
+			names := FieldNames(&p.Layout)
 			if len(names) == 0 {
 				return Part{}, fmt.Errorf("no member %s in %s, which has no members", name, p.Layout.Type)
 			}

@@ -70,7 +70,7 @@ func (l *Layout) parse(p *parser) (b, mask []byte, err error) {
 		}
 		return s.bytes, s.given, nil
 	}
-	if names := l.fieldNames(); len(names) > 0 && !errors.Is(err, errNoField) {
+	if names := FieldNames(l); len(names) > 0 && !errors.Is(err, errNoField) {
 		err = fmt.Errorf("%w; its fields are %s", err, strings.Join(names, ", "))
 	}
 	kind := l.Type
@@ -117,9 +117,9 @@ func fill(mask []byte) {
 	}
 }
 
-// fieldNames returns the names of the fields that Parse accepts, without nested
+// FieldNames returns the names of the fields that Parse accepts, without nested
 // ones.
-func (l *Layout) fieldNames() []string {
+func FieldNames(l *Layout) []string {
 	var names []string
 	for _, m := range l.appendMembers(nil, 0, false) {
 		names = append(names, m.name)
@@ -346,7 +346,7 @@ func (p *parser) member(l *Layout, s span, path string) error {
 		}
 		return p.value(m.layout, m.name, s.of(m))
 	}
-	return fmt.Errorf("%w (there are %s)", errNoField, strings.Join(l.fieldNames(), ", "))
+	return fmt.Errorf("%w (there are %s)", errNoField, strings.Join(FieldNames(l), ", "))
 }
 
 // padding parses the bits that belong to no field.
@@ -411,7 +411,7 @@ func (p *parser) value(l *Layout, name string, s span) error {
 	}
 	switch n := l.notation(name); {
 	case n == plain && l.isAggregate() && next != '{':
-		return fmt.Errorf("want {field: value, …}, or name a field after a dot (%s)", strings.Join(l.fieldNames(), ", "))
+		return fmt.Errorf("want {field: value, …}, or name a field after a dot (%s)", strings.Join(FieldNames(l), ", "))
 	case l.isAggregate() && next == '{':
 		return p.fields(l, s)
 	case l.Kind == Array && next == '[':

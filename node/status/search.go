@@ -2,9 +2,10 @@ package status
 
 // A Query selects one page of a map's entries, in the order of their keys.
 type Query struct {
-	Text       string // Text is a filter, as docs/reference/page.md describes it. An empty Text matches all entries.
-	Writer     string // Writer, if set, is the node ID of the member that wrote the entries.
-	Tombstones bool   // Tombstones includes deleted keys.
+	Text       string   // Text is a filter, as docs/reference/page.md describes it. An empty Text matches all entries.
+	Keys       []string // Keys, if set, are texts as for Node.ParseKey, which may leave out fields. An entry must match one of them.
+	Writer     string   // Writer, if set, is the node ID of the member that wrote the entries.
+	Tombstones bool     // Tombstones includes deleted keys.
 
 	// Cursor is Page.Next, or Page.Previous together with Backward. Without a Cursor, the page is
 	// the first one, or with Backward the last one. A cursor is a key in shared form, so every

@@ -88,6 +88,9 @@ func (g *generator) operation(route access.Route, described operation) *openapi3
 	if described.warns {
 		success.Headers = openapi3.Headers{inspect.WarningHeader: header(openapi3.NewStringSchema(), "The map is not filled, so entries of the cluster may be missing.")}
 	}
+	if described.filters {
+		success.Headers[inspect.FilterHeader] = header(openapi3.NewStringSchema(), "1 if the request has q. An agent of 0.8.0 ignores q, and does not send this header.")
+	}
 	o.Responses = openapi3.NewResponses(
 		openapi3.WithName("4XX", response("The request is refused.", object(api.Error{}))),
 		openapi3.WithName("5XX", failure))

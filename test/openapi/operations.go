@@ -42,6 +42,7 @@ type operation struct {
 	answer      content
 	probe       bool // probe means that the status 503 has the same answer as 200.
 	warns       bool // warns means that a success may have inspect.WarningHeader.
+	filters     bool // filters means that a success may have inspect.FilterHeader, too.
 }
 
 // content maps a media type to values of the Go types that a body, a line or an event can have.
@@ -89,6 +90,8 @@ func operations() map[string]operation {
 		array      = parameter{"array", boolean, "Answer with one JSON array, and not with one object a line. A generated client needs this to decode the answer."}
 		times      = parameter{"times", text, "With typed, the value rfc3339 prints time fields as dates, which are valid on every host."}
 		keys       = parameter{"key", repeated, "Only the keys that match one of these texts."}
+		filter     = parameter{"q", text, "An address or field=value that the entries must have."}
+		writer     = parameter{"writer", text, "Only entries that this member wrote."}
 		tombstones = parameter{"tombstones", boolean, "Include deleted keys."}
 		force      = parameter{"force", boolean, "Answer with what this host has, even if that is not all." + warnsUnfilled}
 		key        = parameter{"key", text, "The key as a text, in place of a body."}
@@ -140,15 +143,15 @@ func operations() map[string]operation {
 
 		"/v1/maps":        {id: "listMaps", summary: "The replicated maps.", answer: object(api.Maps{})},
 		"/v1/maps/{name}": {id: "getMap", summary: "One map, with the types of its keys and values.", answer: object(api.Map{})},
-		"/v1/maps/{name}/entries": {id: "listEntries", warns: true, summary: "The entries of a map, in no order." + failsUnfilled,
-			query: []parameter{typed, times, array, keys, tombstones, force}, answer: content{jsonType: {[]node.Entry{}, []inspect.TypedEntry{}}, linesType: {node.Entry{}, inspect.TypedEntry{}, api.Error{}}}},
+		"/v1/maps/{name}/entries": {id: "listEntries", warns: true, filters: true, summary: "The entries of a map, in no order." + failsUnfilled,
+			query: []parameter{typed, times, array, filter, keys, writer, tombstones, force}, answer: content{jsonType: {[]node.Entry{}, []inspect.TypedEntry{}}, linesType: {node.Entry{}, inspect.TypedEntry{}, api.Error{}}}},
 		"/v1/maps/{name}/entries/{key}": {id: "getEntry", summary: "One entry. A deleted key answers 200 with deleted set, while its tombstone lasts.",
 			query: []parameter{typed, times}, answer: entry},
 		"/v1/maps/{name}/entries/{key}/{bits}":         {id: "getPrefixEntry", summary: "The entry of a prefix.", query: []parameter{typed, times}, answer: entry},
 		"/v1/maps/{name}/entries/{key}/members":        {id: "getCopies", summary: "What each member has of a key.", answer: object(api.Copies{})},
 		"/v1/maps/{name}/entries/{key}/{bits}/members": {id: "getPrefixCopies", summary: "What each member has of a prefix.", answer: object(api.Copies{})},
 		"/v1/maps/{name}/search": {id: "searchEntries", warns: true, summary: "One page of the entries, sorted by key." + failsUnfilled, answer: object(status.Page{}, inspect.TypedPage{}),
-			query: []parameter{typed, times, {"q", text, "An address or field=value that the entries must have."}, {"writer", text, "Only entries that this member wrote."}, tombstones, force,
+			query: []parameter{typed, times, filter, keys, writer, tombstones, force,
 				{"limit", number, "The size of the page: 1 to 1000, by default 50."}, {"after", text, "The member next of another page."}, {"before", text, "The member previous of another page."}}},
 		"/v1/maps/{name}/watch": {id: "watch", warns: true, summary: "Server-sent events: change (Change, TypedChange), and end (Error). With present, also entry (Entry, TypedEntry), listed (Listed) and lost (Lost)." + warnsUnfilled,
 			query:  []parameter{typed, times, keys, {"present", boolean, "Begin with the present entries."}},
