@@ -46,6 +46,7 @@ func rows() []row {
 		{"load", loadRow},
 		{"renew", renewRow},
 		{"list", listRow},
+		{"filter", filterRow},
 		{"churn", churnRow},
 		{"tombstones", tombstonesRow},
 		{"restart", restartRow},
