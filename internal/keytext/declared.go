@@ -305,10 +305,19 @@ func (d Declaration) List(key []byte, shape *mapwatch.Shape, by *layout.Layout) 
 		d.Kind = IPv4 // Format distinguishes IPv4 from IPv6 by the size of the key.
 	default:
 		text := Format(*by, key)
-		if back, doubt, err := d.Append(nil, text, shape, by); err == nil && doubt == "" && slices.Equal(back, key) && !strings.ContainsAny(text, "#;") {
+		if !strings.ContainsAny(text, "#;") && d.readsBack(text, key, shape, by) {
 			return text
 		}
 		return spell(key, by)
 	}
 	return d.Format(key)
+}
+
+// readsBack reports whether a load takes the printed text of a key for that key, without a doubt.
+func (d Declaration) readsBack(text string, key []byte, shape *mapwatch.Shape, by *layout.Layout) bool {
+	if by.Kind == layout.Struct && strings.HasPrefix(text, "{") { // Only the type reads a text in braces.
+		return true
+	}
+	back, doubt, err := d.Append(nil, text, shape, by)
+	return err == nil && doubt == "" && slices.Equal(back, key)
 }

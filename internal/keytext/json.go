@@ -62,7 +62,7 @@ func printJSON(by *layout.Layout, b []byte) json.RawMessage {
 	if !by.Known() || by.Bytes != len(b) {
 		return fmt.Appendf(nil, `"0x%x"`, b)
 	}
-	return layout.AppendJSON(nil, by, b)
+	return layout.AppendJSON(make([]byte, 0, 8*len(b)), by, b)
 }
 
 // orNumber returns by, or an integer in host order if by is unknown and an integer has that size.

@@ -227,7 +227,7 @@ func decimals(text string, count int) ([]byte, bool) {
 // address reads IP addresses, with or without a prefix length. Programs keep an IPv4 address in
 // 16 bytes as ::ffff:10.0.0.1, or in the first four.
 func (p *keyParser) address(text string) {
-	text = strings.NewReplacer("[", "", "]", "").Replace(text)
+	text = strings.ReplaceAll(strings.ReplaceAll(text, "[", ""), "]", "")
 	prefix := ParsePrefix(text)
 	if !prefix.IsValid() {
 		return

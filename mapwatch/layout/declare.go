@@ -169,7 +169,7 @@ func FormatPortable(l Layout, b []byte) string {
 	if !l.Known() || l.Bytes != len(b) {
 		return l.Format(b)
 	}
-	return string(l.append(nil, b, "", replacements{portable: true}))
+	return string(l.append(make([]byte, 0, usualText), b, "", replacements{portable: true}))
 }
 
 // appendPortable appends a declared member whose usual text has another meaning, or none, without the
@@ -224,7 +224,7 @@ func (l *Layout) isPlainPort(name string) bool {
 // PlainPorts returns the paths of the members that are named like a port, and whose byte order
 // neither their type nor a declaration says.
 func PlainPorts(l Layout) (paths []string) {
-	for _, m := range l.appendMembers(nil, 0, false) {
+	for _, m := range l.appendMembers(make([]member, 0, fewMembers), 0, false) {
 		if m.bits == 0 && m.layout.isPlainPort(m.name) {
 			paths = append(paths, m.name)
 		}
@@ -235,10 +235,23 @@ func PlainPorts(l Layout) (paths []string) {
 	return paths
 }
 
+// hasPlainPort reports whether a member with that name is a plain port, or contains one.
+func (l *Layout) hasPlainPort(name string) bool {
+	if l.Kind == Array {
+		return l.Element.hasPlainPort(strings.TrimSuffix(name, "s"))
+	}
+	for i := range l.Fields {
+		if f := &l.Fields[i]; f.Layout.hasPlainPort(f.Name) {
+			return true
+		}
+	}
+	return l.isPlainPort(name)
+}
+
 // TypedPorts returns the names of the members like those of PlainPorts to which a text for
 // ParseExcept gives a number that depends on the byte order.
 func TypedPorts(l Layout, input string, except func(word string) bool) []string {
-	if !strings.Contains(strings.ToLower(input), "port") { // Most lines of a list need no second parse.
+	if !l.hasPlainPort("") { // Most types need no second parse.
 		return nil
 	}
 	p := &parser{left: input, except: except}

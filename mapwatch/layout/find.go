@@ -66,9 +66,16 @@ func (l *Layout) firstName(path string) string {
 
 // member returns the field of that name.
 func (l *Layout) member(name string) (member, bool) {
-	for _, m := range l.appendMembers(nil, 0, false) {
-		if m.name == name {
-			return m, true
+	for i := range l.Fields {
+		f := &l.Fields[i]
+		switch {
+		case f.Name == "" && f.Layout.isAggregate():
+			if m, found := f.Layout.member(name); found {
+				m.offset += f.Offset
+				return m, true
+			}
+		case f.Name == name && name != "":
+			return member{f.Name, f.Offset, f.Bits, &f.Layout}, true
 		}
 	}
 	return member{}, false

@@ -20,6 +20,9 @@ const (
 	fewZeros = 8
 )
 
+// usualText is the capacity with which a text begins, so that most texts never grow.
+const usualText = 256
+
 // Format returns b as text, for example {saddr: 10.0.0.1, dport: 443}. If the
 // layout is unknown or has another size than b, the text is hex.
 //
@@ -28,7 +31,7 @@ const (
 // member, and the others only if they are of another kind or longer. Different
 // values have different texts, except for data of the kernel, which is shown as
 // a dash.
-func (l Layout) Format(b []byte) string { return string(l.Append(nil, b)) }
+func (l Layout) Format(b []byte) string { return string(l.Append(make([]byte, 0, usualText), b)) }
 
 // Append appends the text of Format to dst.
 func (l Layout) Append(dst, b []byte) []byte {
@@ -50,7 +53,7 @@ func FormatWith(l Layout, b []byte, texts []Replacement) string {
 	if !l.Known() || l.Bytes != len(b) {
 		return l.Format(b)
 	}
-	return string(l.append(nil, b, "", replacements{all: texts}))
+	return string(l.append(make([]byte, 0, usualText), b, "", replacements{all: texts}))
 }
 
 // replacements are those of a whole value, as seen from its part that begins at byte at.
@@ -91,11 +94,11 @@ func (l *Layout) append(dst, b []byte, name string, r replacements) []byte {
 		address, _ := netip.AddrFromSlice(b)
 		return address.AppendTo(dst)
 	case mac:
-		for i, octet := range b {
+		for i := range b {
 			if i > 0 {
 				dst = append(dst, ':')
 			}
-			dst = hex.AppendEncode(dst, []byte{octet})
+			dst = hex.AppendEncode(dst, b[i:i+1])
 		}
 		return dst
 	case text:
@@ -121,12 +124,12 @@ func (l *Layout) appendFields(dst, b []byte, r replacements) []byte {
 	left := append(room[:0], b...) // bits that no field has shown
 	dst = append(dst, '{')
 	empty := len(dst)
-	for _, m := range l.appendMembers(nil, 0, true) {
+	for _, m := range l.appendMembers(make([]member, 0, fewMembers), 0, true) {
 		if !m.within(b) {
 			continue
 		}
 		m.clear(left)
-		if isPadding(m.name) && m.isZero(b) {
+		if m.isZero(b) && isPadding(m.name) {
 			continue
 		}
 		if len(dst) > empty {

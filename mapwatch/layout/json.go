@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net/netip"
 	"strconv"
 	"strings"
 	"unicode/utf8"
@@ -169,10 +168,8 @@ func (p *parser) jsonToken() string {
 		return p.rest()
 	case '"':
 		word := p.jsonString()
-		if strings.Contains(word, "/") {
-			if _, err := netip.ParsePrefix(word); err == nil {
-				p.unsafe = cmp.Or(p.unsafe, fmt.Errorf("%s is a prefix, and a member holds one address", cut(word)))
-			}
+		if parsePrefix(word).IsValid() {
+			p.unsafe = cmp.Or(p.unsafe, fmt.Errorf("%s is a prefix, and a member holds one address", cut(word)))
 		}
 		return word
 	}

@@ -91,6 +91,9 @@ type member struct {
 	layout *Layout
 }
 
+// fewMembers is the size of a buffer for appendMembers, with which most structs need no allocation.
+const fewMembers = 16
+
 // isLike reports whether two types, or those of the elements of arrays, differ in size at most.
 func (l *Layout) isLike(o *Layout) bool {
 	if l.Kind != o.Kind {
@@ -112,7 +115,7 @@ func (l *Layout) appendMembers(to []member, base int, shown bool) []member {
 		layout *Layout
 	}
 	var said []shownField
-	named := slices.ContainsFunc(l.Fields, func(f Field) bool { return !isPadding(f.Name) })
+	named := l.Kind == Union && slices.ContainsFunc(l.Fields, func(f Field) bool { return !isPadding(f.Name) })
 	for i := range l.Fields {
 		f := &l.Fields[i]
 		if l.Kind == Union && shown {

@@ -1,7 +1,6 @@
 package layout
 
 import (
-	"slices"
 	"strings"
 )
 
@@ -71,9 +70,11 @@ func (l *Layout) arrayNotation(name string) notation {
 // isAddress looks at the last word of a name that is no qualifier. It accepts
 // saddr, dst_ip, ip4 and addr_src, but not addr_len or skip.
 func isAddress(name string) bool {
-	words := strings.FieldsFunc(strings.ToLower(name), func(r rune) bool { return r == '_' || r == ' ' })
-	for _, word := range slices.Backward(words) {
-		word = strings.TrimSuffix(strings.TrimRight(word, "0123456789"), "v")
+	for left := strings.ToLower(name); left != ""; {
+		separator := max(strings.LastIndexByte(left, '_'), strings.LastIndexByte(left, ' '))
+		word := left[separator+1:]
+		left = left[:max(separator, 0)]
+		word = strings.TrimSuffix(strings.TrimRightFunc(word, isDigit), "v")
 		switch word {
 		case "", "be", "n", "net", "src", "dst", "source", "dest", "local", "remote", "peer":
 			continue
@@ -103,7 +104,7 @@ func isSide(word string) bool {
 // isPort accepts port, dport, src_port, dstPort and port_min, but not transport or report.
 func isPort(name string) bool {
 	for word := range strings.SplitSeq(strings.ToLower(name), "_") {
-		before, is := strings.CutSuffix(strings.TrimRight(word, "0123456789"), "port")
+		before, is := strings.CutSuffix(strings.TrimRightFunc(word, isDigit), "port")
 		if is && (isSide(before) || before == "tcp" || before == "udp" || before == "l4") {
 			return true
 		}
@@ -119,6 +120,8 @@ func isMAC(name string) bool {
 // isPadding reports whether a field with that name is left out while it is
 // zero.
 func isPadding(name string) bool {
-	name = strings.TrimRight(strings.Trim(strings.ToLower(name), "_"), "0123456789")
-	return name == "pad" || name == "padding"
+	name = strings.TrimRightFunc(strings.Trim(name, "_"), isDigit)
+	return strings.EqualFold(name, "pad") || strings.EqualFold(name, "padding")
 }
+
+func isDigit(r rune) bool { return '0' <= r && r <= '9' }

@@ -92,7 +92,7 @@ func (l *Layout) markNamed(mask []byte) {
 			l.Element.markNamed(mask[i*l.Element.Bytes:][:l.Element.Bytes])
 		}
 	case l.isAggregate() && l.notation("") == plain:
-		for _, m := range l.appendMembers(nil, 0, false) {
+		for _, m := range l.appendMembers(make([]member, 0, fewMembers), 0, false) {
 			switch {
 			case isPadding(m.name) || !m.within(mask):
 			case m.bits > 0:
@@ -145,7 +145,8 @@ type span struct {
 }
 
 func newSpan(size int) span {
-	return span{bytes: make([]byte, size), written: make([]byte, size), given: make([]byte, size)}
+	all := make([]byte, 3*size)
+	return span{bytes: all[:size:size], written: all[size : 2*size : 2*size], given: all[2*size:]}
 }
 
 var errContradiction = errors.New("it has another value already")
@@ -197,7 +198,7 @@ func (s span) putPrefix(prefix netip.Prefix) error {
 // blanks separate words.
 const blanks = " \t\r\n"
 
-func isBlank(c byte) bool { return strings.IndexByte(blanks, c) >= 0 }
+func isBlank(c byte) bool { return c <= ' ' && strings.IndexByte(blanks, c) >= 0 }
 
 // parser consumes left from the front.
 type parser struct {
@@ -214,7 +215,9 @@ type parser struct {
 
 // peek skips blanks and returns the next byte, or 0 at the end.
 func (p *parser) peek() byte {
-	p.left = strings.TrimLeft(p.left, blanks)
+	for p.left != "" && isBlank(p.left[0]) {
+		p.left = p.left[1:]
+	}
 	if p.left == "" {
 		return 0
 	}
@@ -261,8 +264,7 @@ func (p *parser) fields(l *Layout, s span) error {
 // beginsField reports whether a name= begins at p.left[i], after a blank or at the start.
 func (p *parser) beginsField(i int) bool {
 	beginsWord := !isBlank(p.left[i]) && (i == 0 || isBlank(p.left[i-1]))
-	isDigit := '0' <= p.left[i] && p.left[i] <= '9'
-	if !beginsWord || isDigit {
+	if !beginsWord || isDigit(rune(p.left[i])) {
 		return false
 	}
 	afterName := strings.TrimLeftFunc(p.left[i:], func(r rune) bool {
@@ -333,20 +335,18 @@ func (p *parser) member(l *Layout, s span, path string) error {
 	if !nested {
 		name = path
 	}
-	for _, m := range l.appendMembers(nil, 0, false) {
-		switch {
-		case m.name != name || !m.within(s.bytes):
-			continue
-		case nested && !m.layout.isAggregate():
-			return fmt.Errorf("%s has no fields", name)
-		case nested:
-			return p.member(m.layout, s.of(m), below)
-		case m.bits > 0:
-			return p.bitField(m, s)
-		}
-		return p.value(m.layout, m.name, s.of(m))
+	m, found := l.member(name)
+	switch {
+	case !found || !m.within(s.bytes):
+		return fmt.Errorf("%w (there are %s)", errNoField, strings.Join(FieldNames(l), ", "))
+	case nested && !m.layout.isAggregate():
+		return fmt.Errorf("%s has no fields", name)
+	case nested:
+		return p.member(m.layout, s.of(m), below)
+	case m.bits > 0:
+		return p.bitField(m, s)
 	}
-	return fmt.Errorf("%w (there are %s)", errNoField, strings.Join(FieldNames(l), ", "))
+	return p.value(m.layout, m.name, s.of(m))
 }
 
 // padding parses the bits that belong to no field.
@@ -464,7 +464,8 @@ func parseHex(token string, bytes int) ([]byte, error) {
 	if b, ok := Octets(token, bytes); ok {
 		return b, nil
 	}
-	plain := strings.NewReplacer(" ", "", ":", "").Replace(strings.TrimPrefix(token, "0x"))
+	plain := strings.ReplaceAll(strings.TrimPrefix(token, "0x"), " ", "")
+	plain = strings.ReplaceAll(plain, ":", "")
 	b, err := hex.DecodeString(plain)
 	if err != nil {
 		return nil, fmt.Errorf("%s is not hex", cut(token))
@@ -506,17 +507,19 @@ func (p *parser) number(l *Layout, name string, s span) error {
 	if b := l.parseConversion(token); b != nil {
 		return s.put(b)
 	}
-	b := make([]byte, l.Bytes)
-	if prefix, err := netip.ParsePrefix(token); err == nil && prefix.Addr().Is4() && l.Kind == Int && l.Bytes == 4 {
-		return s.putPrefix(prefix)
-	}
-	if address, err := netip.ParseAddr(token); err == nil && address.Unmap().Is4() && l.Kind == Int && !l.Signed && l.Bytes == 4 {
-		return s.put(address.Unmap().AsSlice())
+	if l.Kind == Int && l.Bytes == 4 {
+		if prefix := parsePrefix(token); prefix.Addr().Is4() {
+			return s.putPrefix(prefix)
+		}
+		if address := parseAddress(token).Unmap(); address.Is4() && !l.Signed {
+			return s.put(address.AsSlice())
+		}
 	}
 	n, err := l.parseNumber(token, 8*l.Bytes)
 	if err != nil {
 		return err
 	}
+	b := make([]byte, l.Bytes)
 	l.store(b, n)
 	if l.isPlainPort(name) && b[0] != b[1] {
 		p.ports = append(p.ports, name)
@@ -534,24 +537,23 @@ func (p *parser) data(l *Layout, name string, s span) error {
 		s.swapAddress()
 		defer s.swapAddress()
 	}
-	if prefix, err := netip.ParsePrefix(token); err == nil && prefix.Addr().BitLen() == 8*l.Bytes {
+	if prefix := parsePrefix(token); prefix.IsValid() && prefix.Addr().BitLen() == 8*l.Bytes {
 		return s.putPrefix(prefix)
 	}
-	if n == ipv4 && l.Kind == Int {
-		if _, err := netip.ParseAddr(token); err != nil {
-			number, err := l.parseNumber(token, 8*l.Bytes)
-			if err != nil {
-				return fmt.Errorf("%s is no IPv4 address and no number", cut(token))
-			}
-			b := make([]byte, l.Bytes)
-			l.store(b, number)
-			return s.put(b)
+	address := parseAddress(token)
+	if n == ipv4 && l.Kind == Int && !address.IsValid() {
+		number, err := l.parseNumber(token, 8*l.Bytes)
+		if err != nil {
+			return fmt.Errorf("%s is no IPv4 address and no number", cut(token))
 		}
+		b := make([]byte, l.Bytes)
+		l.store(b, number)
+		return s.put(b)
 	}
 	if strings.HasPrefix(token, `"`) {
 		return s.putText(l, token)
 	}
-	if address, err := netip.ParseAddr(token); err == nil && (l.Bytes == 4 || l.Bytes == 16) {
+	if address.IsValid() && (l.Bytes == 4 || l.Bytes == 16) {
 		if l.Bytes == 4 {
 			address = address.Unmap()
 		}
@@ -568,6 +570,23 @@ func (p *parser) data(l *Layout, name string, s span) error {
 		return fmt.Errorf("%w; want %s", err, l.wanted(n))
 	}
 	return s.put(b)
+}
+
+// parseAddress returns the zero Addr for a token that is no address. Most tokens are none, and the
+// error of package netip costs more than reading a number.
+func parseAddress(token string) (address netip.Addr) {
+	if strings.ContainsAny(token, ".:") {
+		address, _ = netip.ParseAddr(token)
+	}
+	return address
+}
+
+// parsePrefix is parseAddress for a prefix.
+func parsePrefix(token string) (prefix netip.Prefix) {
+	if strings.Contains(token, "/") {
+		prefix, _ = netip.ParsePrefix(token)
+	}
+	return prefix
 }
 
 func (l *Layout) wanted(n notation) string {
