@@ -2,7 +2,6 @@ package edit
 
 import (
 	"bytes"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -10,6 +9,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/keytext"
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/quickjson"
 )
 
 const doubtCPUs keytext.Doubt = "its CPUs have different values: declare the fields that differ as count or local, " +
@@ -30,12 +30,12 @@ type bpftoolBytes struct{ hex, failure string }
 
 func (b *bpftoolBytes) UnmarshalJSON(text []byte) error {
 	var failed struct{ Error string }
-	if text[0] == '{' && json.Unmarshal(text, &failed) == nil && failed.Error != "" {
+	if text[0] == '{' && quickjson.Unmarshal(text, &failed) == nil && failed.Error != "" {
 		b.failure = failed.Error
 		return nil
 	}
 	var each []string
-	if json.Unmarshal(text, &each) != nil {
+	if quickjson.Unmarshal(text, &each) != nil {
 		return errors.New("a key or a value is no array of bytes")
 	}
 	b.hex = strings.ReplaceAll(strings.Join(each, ""), "0x", "")
@@ -56,7 +56,7 @@ func (l *list) readBpftool(in *lines) error {
 	in.keepPrintable() // The member "formatted" may have any bytes.
 	return l.eachObject(in, malformed, func(text []byte, _ int) error {
 		var e bpftoolElement
-		if err := json.Unmarshal(text, &e); err != nil {
+		if err := quickjson.Unmarshal(text, &e); err != nil {
 			return malformed(err)
 		}
 		if err := l.addElement(&e); err != nil {

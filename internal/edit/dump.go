@@ -10,6 +10,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/inspect"
 	"github.com/mapgossip/mapgossip/internal/keytext"
+	"github.com/mapgossip/mapgossip/internal/quickjson"
 )
 
 // dumpedEntry is the part of an inspect.Entry that a load reads.
@@ -55,7 +56,7 @@ func damagedDump(err error) error {
 // addDumpedJSON adds one object of a dump, unless it is a tombstone.
 func (l *list) addDumpedJSON(text []byte, fingerprint string, line int) error {
 	var e dumpedEntry
-	if err := json.Unmarshal(text, &e); err != nil {
+	if err := quickjson.Unmarshal(text, &e); err != nil {
 		return damagedDump(err)
 	}
 	if e.Deleted {

@@ -3,11 +3,12 @@ package edit
 import (
 	"bytes"
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"strings"
+
+	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/mapgossip/mapgossip/internal/textfile"
 )
@@ -17,43 +18,47 @@ import (
 const textPerByte = 64
 
 // objects decodes the JSON objects of a file, which follow each other or are in one array. It is its
-// own decoder's reader, because json.Decoder knows neither lines nor a limit.
+// own decoder's reader, because the decoder knows neither lines nor a limit.
 type objects struct {
 	in       *lines
-	decoder  *json.Decoder
+	decoder  *jsontext.Decoder
 	maxBytes int
 	inArray  bool
 
 	unread string // unread is the rest of the current line, or of its current part.
 	given  string // given is what the decoder has read last.
 
-	text  json.RawMessage // text is the current object.
-	bytes int             // bytes is how much the decoder has read for the current object.
-	line  int             // line is the line in which the current object begins, or 0 before its brace.
-	count int             // count includes the current object.
+	text  []byte // text is the current object, in the decoder's memory.
+	bytes int    // bytes is how much the decoder has read for the current object.
+	line  int    // line is the line in which the current object begins, or 0 before its brace.
+	count int    // count includes the current object.
 }
 
 // eachObject calls add with the text and the line of each object, and returns the first error with
-// its place. The text is one line, so that a message can quote it. malformed explains a fault in the
-// syntax.
+// its place. The text is one line, so that a message can quote it, and is valid until add returns.
+// malformed explains a fault in the syntax.
 func (l *list) eachObject(in *lines, malformed func(error) error, add func(text []byte, line int) error) error {
 	shape := &l.format.Shape
 	o := &objects{in: in, maxBytes: MaxEntryBytes + textPerByte*(shape.KeyBytes+shape.ValueBytes)}
-	o.decoder = json.NewDecoder(o)
-	if o.decoder.More() && strings.HasPrefix(strings.TrimSpace(o.given), "[") {
+	o.decoder = jsontext.NewDecoder(o, jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
+	if o.decoder.PeekKind() == '[' {
 		o.inArray = true
-		_, _ = o.decoder.Token() // This is the bracket.
+		_, _ = o.decoder.ReadToken() // This is the bracket.
 	}
 	for {
 		err := o.next()
+		syntax, isSyntax := errors.AsType[*jsontext.SyntacticError](err)
 		switch {
 		case err == io.EOF:
 			return nil
 		case err == nil:
-			err = add(bytes.ReplaceAll(o.text, []byte("\n"), []byte(" ")), o.line)
+			err = add(oneLine(o.text), o.line)
 		case errors.Is(err, ErrTooLarge):
-		case errors.As(err, new(*json.SyntaxError)):
-			err = cmp.Or(textfile.CheckVisible(o.given), malformed(err))
+			err = ErrTooLarge
+		case errors.Is(err, io.ErrUnexpectedEOF):
+			err = malformed(io.ErrUnexpectedEOF)
+		case isSyntax: // The error's own offset would not count the indentation.
+			err = cmp.Or(textfile.CheckVisible(o.given), malformed(syntax.Err))
 			o.line = in.number
 		default:
 			err = malformed(err)
@@ -69,16 +74,25 @@ func (l *list) eachObject(in *lines, malformed func(error) error, add func(text 
 	}
 }
 
+// oneLine replaces the line breaks of a text by blanks.
+func oneLine(text []byte) []byte {
+	if bytes.IndexByte(text, '\n') < 0 {
+		return text
+	}
+	return bytes.ReplaceAll(text, []byte("\n"), []byte(" "))
+}
+
 // next decodes an object into text. It returns io.EOF after the last one.
-func (o *objects) next() error {
+func (o *objects) next() (err error) {
 	o.count++
-	if o.inArray && !o.decoder.More() {
+	if o.inArray && o.decoder.PeekKind() == ']' {
 		return o.closeArray()
 	}
-	err := o.decoder.Decode(&o.text)
+	o.text, err = o.decoder.ReadValue()
+	isCut := errors.Is(err, io.ErrUnexpectedEOF) && strings.Trim(string(o.decoder.UnreadBuffer()), " \t\n") == ""
 	switch {
-	case err == io.EOF && o.inArray:
-		return io.ErrUnexpectedEOF
+	case isCut:
+		return errors.New("the array is not closed")
 	case err != nil:
 		return err
 	case o.text[0] != '{':
@@ -89,15 +103,13 @@ func (o *objects) next() error {
 	return nil
 }
 
-// closeArray returns io.EOF if the array is closed, and ends the file.
+// closeArray reads the closing bracket, and returns io.EOF if that ends the file.
 func (o *objects) closeArray() error {
-	if _, err := o.decoder.Token(); err == io.EOF {
-		return errors.New("the array is not closed")
-	} else if err != nil {
+	if _, err := o.decoder.ReadToken(); err != nil {
 		return err
 	}
 	o.inArray = false
-	if _, err := o.decoder.Token(); err != io.EOF {
+	if _, err := o.decoder.ReadToken(); err != io.EOF {
 		return errors.New("text follows the last entry")
 	}
 	return io.EOF

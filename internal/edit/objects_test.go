@@ -22,7 +22,7 @@ func TestLimitIsOnAnEntry(t *testing.T) {
 		"wide indentation":          {strings.Replace(typed, ",", ","+strings.Repeat("\n  ", maxLineBytes), 1), "c0000201=01"},
 		"an entry in many lines":    {typed + "\n" + `{"key":[` + strings.Repeat("0,\n", maxLineBytes) + "0]}", "line 2: a file may have"},
 		"a missing brace":           {typed + "\r\n" + typed[:len(typed)-1] + strings.Repeat("\r\n"+typed, many), "line 3: the input is no typed entry (invalid character '{'"},
-		"a missing comma":           {"[" + typed + "\r" + typed + "]", "line 2: entry 2: the input is no typed entry (expected comma"},
+		"a missing comma":           {"[" + typed + "\r" + typed + "]", "line 2: entry 2: the input is no typed entry (invalid character '{' after array element"},
 		"a break within a number":   {`{"key":"192.0.2.1","value":1` + "\n0}", "line 2: the JSON is damaged or incomplete (invalid character '0'"},
 		"the line of an entry":      {"[\n" + typed + ",\n\n{\n" + `"key":"x"` + "\n}]", "line 4: entry 2: "},
 		"a cut after a comma":       {"[" + typed + ",", "entry 2: the input is no typed entry (unexpected EOF)"},
@@ -103,4 +103,51 @@ func BenchmarkOneLine(b *testing.B) {
 		long += took(16 * 4000)
 	}
 	b.ReportMetric(float64(long)/float64(short), "long/short")
+}
+
+// BenchmarkReadFormats reads 1,000 connections in each format that has whole entries.
+func BenchmarkReadFormats(b *testing.B) {
+	word := layout.Layout{Kind: layout.Int, Type: "__u32", Bytes: 4}
+	port := layout.Layout{Kind: layout.Int, Type: "__be16", Bytes: 2, Reversed: true}
+	flow := layout.Layout{Kind: layout.Struct, Bytes: 12, Fields: []layout.Field{{Name: "saddr", Layout: word},
+		{Name: "daddr", Offset: 32, Layout: word}, {Name: "sport", Offset: 64, Layout: port}, {Name: "dport", Offset: 80, Layout: port}}}
+	const entries = 1000
+	f := &Format{Shape: mapwatch.Shape{Type: mapwatch.TypeHash, KeyBytes: 12, ValueBytes: 12, MaxEntries: entries},
+		Key: flow, Value: flow, DumpKey: flow, DumpValue: flow, Capacity: entries}
+	const version = `"deleted":false,"node":"lb-1","time":"2030-01-31T12:00:00.123456789Z"`
+	for name, line := range map[string]func(key []byte) string{
+		"list": flow.Format,
+		"dump": func(key []byte) string {
+			return fmt.Sprintf(`{"map":"m","key":"%x","key_text":%q,"value":"%[1]x","value_text":%[2]q,%s}`, key, flow.Format(key), version)
+		},
+		"typed": func(key []byte) string {
+			return fmt.Sprintf(`{"key":%s,"value":%[1]s,%s}`, layout.AppendJSON(nil, &flow, key), version)
+		},
+		"bpftool": func(key []byte) string {
+			octets, _ := json.Marshal(strings.Fields(fmt.Sprintf("% #x", key)))
+			return fmt.Sprintf(`{"key":%s,"value":%[1]s,"formatted":{"key":%s,"value":%[2]s}}`, octets, layout.AppendJSON(nil, &flow, key))
+		},
+	} {
+		var lines []string
+		for i := range entries {
+			lines = append(lines, line([]byte{10, 0, byte(i >> 8), byte(i), 192, 0, 2, 1, 4, 0, 1, 187}))
+		}
+		file := strings.Join(lines, "\n")
+		var o Options
+		switch name {
+		case "list":
+			o.Value = "sport=1"
+		case "bpftool":
+			file = "[" + strings.Join(lines, ",") + "]"
+		}
+		b.Run(name, func(b *testing.B) {
+			b.ReportAllocs()
+			for b.Loop() {
+				l := newList(f)
+				if err := l.read(b.Context(), strings.NewReader(file), o, nil); err != nil || l.len() != entries {
+					b.Fatalf("%d entries: %v", l.len(), err)
+				}
+			}
+		})
+	}
 }

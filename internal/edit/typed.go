@@ -1,7 +1,6 @@
 package edit
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -10,19 +9,22 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/inspect"
 	"github.com/mapgossip/mapgossip/internal/keytext"
+	"github.com/mapgossip/mapgossip/internal/quickjson"
 )
 
 // MaxEntryBytes is the size of the largest input of DecodeEntry that a server should accept. An entry
 // of a load may have as much, and more if the map's elements are large.
 const MaxEntryBytes = maxLineBytes
 
-// newTypedDecoder returns a decoder of inspect.TypedChange, so that a write takes whatever a typed read
-// has returned. It refuses other members: a misspelled "value" would write the map's default, and the
-// hex of a dump would pass for decimal numbers.
-func newTypedDecoder(from io.Reader) *json.Decoder {
-	decoder := json.NewDecoder(from)
-	decoder.DisallowUnknownFields()
-	return decoder
+// decodeTyped reads an inspect.TypedChange, so that a write takes whatever a typed read has returned.
+// It refuses other members: a misspelled "value" would write the map's default, and the hex of a dump
+// would pass for decimal numbers.
+func decodeTyped(text []byte) (*inspect.TypedEntry, error) {
+	var c inspect.TypedChange
+	if err := quickjson.UnmarshalKnown(text, &c); err != nil {
+		return nil, notTyped(err)
+	}
+	return &c.TypedEntry, nil
 }
 
 func notTyped(err error) error {
@@ -31,20 +33,22 @@ func notTyped(err error) error {
 
 // DecodeEntry reads the one entry that is the body of a put or a delete.
 func DecodeEntry(body io.Reader) (inspect.TypedEntry, error) {
-	var c inspect.TypedChange
-	decoder := newTypedDecoder(body)
-	err := decoder.Decode(&c)
-	var mismatch *json.UnmarshalTypeError
-	if errors.As(err, &mismatch) && mismatch.Value == "array" && mismatch.Field == "" {
-		return c.TypedEntry, errors.New("the body is an array: send several entries to load, and several deletes to load?delete=1")
+	var text json.RawMessage
+	decoder := json.NewDecoder(body)
+	if err := decoder.Decode(&text); err != nil {
+		return inspect.TypedEntry{}, notTyped(err)
 	}
+	if text[0] == '[' {
+		return inspect.TypedEntry{}, errors.New("the body is an array: send several entries to load, and several deletes to load?delete=1")
+	}
+	e, err := decodeTyped(text)
 	if err != nil {
-		return c.TypedEntry, notTyped(err)
+		return inspect.TypedEntry{}, err
 	}
 	if _, err := decoder.Token(); err != io.EOF {
-		return c.TypedEntry, errors.New("text follows the entry in the body: send one entry, or use load for several")
+		return inspect.TypedEntry{}, errors.New("text follows the entry in the body: send one entry, or use load for several")
 	}
-	return c.TypedEntry, nil
+	return *e, nil
 }
 
 type sourceKey struct{}
@@ -78,27 +82,22 @@ type typedReader struct {
 	fallback      []byte // fallback is the value of entries without one, or nil.
 	fallbackGiven []byte // fallbackGiven is list.given for fallback.
 	deletes       bool   // deletes is Options.Delete.
-
-	object  bytes.Reader
-	decoder *json.Decoder // decoder reads from object.
 }
 
 func (l *list) newTypedReader(fallback []byte, deletes bool) *typedReader {
 	f := l.format
 	r := &typedReader{list: l, fallback: fallback, fallbackGiven: l.given, deletes: deletes}
 	r.types = &keytext.Types{Shape: f.Shape, Key: f.Key, Value: f.Value, Declared: f.Declared}
-	r.decoder = newTypedDecoder(&r.object)
 	return r
 }
 
 // add adds one object. It skips a tombstone, which is doubtful unless it is as a listing has it.
 func (r *typedReader) add(text []byte, line int) error {
-	var c inspect.TypedChange
-	r.object.Reset(text)
-	if err := r.decoder.Decode(&c); err != nil {
-		return notTyped(err)
+	c, err := decodeTyped(text)
+	if err != nil {
+		return err
 	}
-	r.source = &c.TypedEntry
+	r.source = c
 	if c.Deleted && !r.deletes {
 		if !r.wasRead() || !keytext.IsNull(c.Value) {
 			r.noteDeleted(c.Key, line)
@@ -110,13 +109,13 @@ func (r *typedReader) add(text []byte, line int) error {
 		return err
 	}
 	if r.deletes {
-		return r.addDelete(key, &c.TypedEntry, line)
+		return r.addDelete(key, c, line)
 	}
-	value, err := r.valueIn(&c.TypedEntry)
+	value, err := r.valueIn(c)
 	if err != nil {
 		return err
 	}
-	if err := r.addKey(key, &c.TypedEntry, value, line); err != nil {
+	if err := r.addKey(key, c, value, line); err != nil {
 		return err
 	}
 	r.noteExpires(line)

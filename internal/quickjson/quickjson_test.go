@@ -1,0 +1,39 @@
+package quickjson
+
+import (
+	"encoding/json"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+)
+
+type row struct {
+	Key     json.RawMessage
+	KeyText string `json:"key_text"`
+	Time    time.Time
+	Logical uint32
+	Kernel  *struct{ Present bool }
+}
+
+// FuzzUnmarshal compares Unmarshal with encoding/json.
+func FuzzUnmarshal(f *testing.F) {
+	for _, seed := range []string{`{"key": {"a": [1, "\ud800"]}, "TIME": "2030-01-31T12:00:00Z", "kernel": {"present": true}}`, `{"key": null, "keytext": "a"}`,
+		`{"logical": 1, "logical": 2, "other": []}`, "{\"key_text\": \"\xff\"}", `{"logical": -1}`, `{"logical": "1"}`, `{"time": null}`, `{} {}`, `404 not found`, ``} {
+		f.Add([]byte(seed))
+	}
+	f.Fuzz(func(t *testing.T, text []byte) {
+		var got, want row
+		gotErr := Unmarshal(text, &got)
+		wantErr := json.Unmarshal(text, &want)
+		if (gotErr == nil) != (wantErr == nil) || (gotErr == nil && !reflect.DeepEqual(got, want)) {
+			t.Errorf("got %+v, %v, want %+v, %v", got, gotErr, want, wantErr)
+		}
+	})
+}
+
+func TestUnmarshalKnown(t *testing.T) {
+	if err := UnmarshalKnown([]byte(`{"key": 1, "valeu": 2}`), new(row)); err == nil || !strings.Contains(err.Error(), `unknown field "valeu"`) {
+		t.Errorf("got %v, want an error that names the member", err)
+	}
+}
