@@ -86,8 +86,7 @@ func parse(text string, shape mapwatch.Shape, by layout.Layout) (Keys, error) {
 		by = layout.Layout{Kind: layout.Int, Type: "index", Bytes: 4}
 	}
 	p := keyParser{bytes: shape.KeyBytes, trie: shape.Type == mapwatch.TypeLPMTrie}
-	err := p.parse(text, by)
-	if len(p.found) == 0 {
+	if err := p.parse(text, by); err != nil {
 		return Keys{}, err
 	}
 	for i, r := range p.found {
@@ -108,6 +107,7 @@ type keyParser struct {
 	untyped bool
 }
 
+// parse returns an error if the text has no reading.
 func (p *keyParser) parse(text string, by layout.Layout) error {
 	typed, mask, err := by.ParsePattern(text)
 	isTyped := by.Known() && err == nil && len(typed) == p.bytes
@@ -124,6 +124,9 @@ func (p *keyParser) parse(text string, by layout.Layout) error {
 	if isTyped {
 		p.add(typed, mask)
 	}
+	if isTyped && strings.ContainsAny(text, "={") { // No form without a type has these characters.
+		return nil
+	}
 	p.masked(text)
 	p.octets(text)
 	if !isTyped || !layout.IsHostOrderAddress(&by) {
@@ -136,6 +139,8 @@ func (p *keyParser) parse(text string, by layout.Layout) error {
 		}
 	}
 	switch {
+	case len(p.found) > 0:
+		return nil
 	case !by.Known() && p.trie:
 		return fmt.Errorf("want a prefix, such as 10.0.0.0/8, or %d bytes in hex; there are no types to read it by", p.bytes)
 	case !by.Known():

@@ -63,7 +63,7 @@ func storeBits(b []byte, offset, bits int, n uint64) {
 }
 
 // size returns the size in bits.
-func (m member) size() int {
+func (m *member) size() int {
 	if m.bits > 0 {
 		return m.bits
 	}
@@ -71,15 +71,15 @@ func (m member) size() int {
 }
 
 // within reports whether b contains all bits of the member.
-func (m member) within(b []byte) bool {
+func (m *member) within(b []byte) bool {
 	return m.offset >= 0 && m.offset+m.size() <= 8*len(b) && (m.bits > 0 || m.offset%8 == 0)
 }
 
 // bytes returns the bytes of a member that is no bit field.
-func (m member) bytes(b []byte) []byte { return b[m.offset/8:][:m.layout.Bytes] }
+func (m *member) bytes(b []byte) []byte { return b[m.offset/8:][:m.layout.Bytes] }
 
 // clear sets the member's bits to zero.
-func (m member) clear(b []byte) {
+func (m *member) clear(b []byte) {
 	if m.bits > 0 {
 		storeBits(b, m.offset, m.bits, 0)
 	} else {
@@ -87,7 +87,7 @@ func (m member) clear(b []byte) {
 	}
 }
 
-func (m member) isZero(b []byte) bool {
+func (m *member) isZero(b []byte) bool {
 	if m.bits > 0 {
 		return loadBits(b, m.offset, m.bits) == 0
 	}

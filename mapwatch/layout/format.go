@@ -124,7 +124,9 @@ func (l *Layout) appendFields(dst, b []byte, r replacements) []byte {
 	left := append(room[:0], b...) // bits that no field has shown
 	dst = append(dst, '{')
 	empty := len(dst)
-	for _, m := range l.appendMembers(make([]member, 0, fewMembers), 0, true) {
+	members := l.appendMembers(make([]member, 0, fewMembers), 0, true)
+	for i := range members {
+		m := &members[i]
 		if !m.within(b) {
 			continue
 		}

@@ -122,7 +122,8 @@ func (l *Layout) appendMembers(to []member, base int, shown bool) []member {
 			if named && isPadding(f.Name) {
 				continue
 			}
-			n, size := f.Layout.notation(f.Name), member{bits: f.Bits, layout: &f.Layout}.size()
+			m := member{bits: f.Bits, layout: &f.Layout}
+			n, size := f.Layout.notation(f.Name), m.size()
 			if slices.ContainsFunc(said, func(o shownField) bool { return o.notation == n && o.size >= size && o.layout.isLike(&f.Layout) }) {
 				continue
 			}
