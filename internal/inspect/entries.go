@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
@@ -58,8 +59,10 @@ type listing struct {
 	query        status.Query
 	filter       filter
 	shared, host mapwatch.Shape
-	end          crdt.Slot // A fixed end stops the pass even if the map grows faster than it is read.
+	unread       []slotRange // unread has the slots that can hold a match.
 }
+
+type slotRange struct{ next, end crdt.Slot }
 
 var errReplaced = errors.New("the map got another layout while it was read: try again")
 
@@ -70,7 +73,8 @@ func newListing(ctx context.Context, from Source, q status.Query) (*listing, err
 	err := from.Read(ctx, func(m Map) error {
 		kernel = m.Kernel
 		l.declared = m.Declared
-		l.end = m.State.Store.Slots()
+		// A fixed end stops the pass even if the map grows faster than it is read.
+		l.unread = []slotRange{{0, m.State.Store.Slots()}}
 		l.shared = m.Shape
 		l.host = m.Shape
 		if kernel != nil {
@@ -88,18 +92,35 @@ func newListing(ctx context.Context, from Source, q status.Query) (*listing, err
 	if err != nil {
 		return nil, fmt.Errorf("filter of map %s: %w", l.mapName, err)
 	}
-	return l, nil
+	keyIsShared := l.fields == nil || !l.fields.Schema().Key.Has()
+	if len(l.filter) > 0 && l.filter[0].exact != nil && keyIsShared {
+		err = l.lookUp(ctx, l.filter[0].exact)
+	}
+	return l, err
+}
+
+// lookUp limits the pass to the slots of these keys, so that its cost does not grow with the map.
+func (l *listing) lookUp(ctx context.Context, keys [][]byte) error {
+	return l.from.Read(ctx, func(m Map) error {
+		l.unread = nil
+		for _, key := range keys {
+			slot, known := m.State.Store.Find(key)
+			if one := (slotRange{slot, slot + 1}); known && !slices.Contains(l.unread, one) {
+				l.unread = append(l.unread, one)
+			}
+		}
+		return nil
+	})
 }
 
 // each calls visit with the matches of each chunk that has any. They are valid until visit returns.
 func (l *listing) each(ctx context.Context, visit func([]reconcile.Copy) error) error {
 	var c chunk
-	var next crdt.Slot
 	for isLast := false; !isLast; {
 		if ctx.Err() != nil { // Read can succeed although ctx has ended.
 			return context.Cause(ctx)
 		}
-		isLast = next >= l.end
+		isLast = len(l.unread) == 0
 		var kernel hostmap.Map
 		err := l.from.Read(ctx, func(m Map) error {
 			if m.Shape.KeyBytes != l.shared.KeyBytes || m.Shape.ValueBytes != l.shared.ValueBytes {
@@ -110,8 +131,12 @@ func (l *listing) each(ctx context.Context, visit func([]reconcile.Copy) error) 
 			l.expire = m.Expire
 			if isLast {
 				c.entries = m.Counts.Entryless()
-			} else {
-				next = c.fill(m, next, l.end, l.query.Tombstones)
+				return nil
+			}
+			slots := &l.unread[0]
+			slots.next = c.fill(m, slots.next, slots.end, l.query.Tombstones)
+			if slots.next == slots.end {
+				l.unread = l.unread[1:]
 			}
 			return nil
 		})

@@ -4,12 +4,14 @@ import (
 	"encoding/binary"
 	"fmt"
 	"hash/maphash"
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/reconcile"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 func number(n int) []byte { return binary.BigEndian.AppendUint64(nil, uint64(n)) }
@@ -73,6 +75,28 @@ func TestCopyChunk(t *testing.T) {
 				t.Errorf("%d entries, want %d", got, want)
 			}
 		})
+	}
+}
+
+// A listing of whole keys looks them up, and has each one once.
+func TestWholeKeysNeedNoPass(t *testing.T) {
+	const live, deleted, absent = "0x0000000000000007", "0x000000000000000a", "0xff00000000000000"
+	reads := func(size int) int {
+		s := shuffledSource(t, size)
+		var got []string
+		err := Entries(t.Context(), s, status.Query{Keys: []string{live, deleted, absent, live}}, func(some []status.Entry) error {
+			for _, e := range some {
+				got = append(got, "0x"+e.Key)
+			}
+			return nil
+		})
+		if err != nil || !slices.Equal(got, []string{live}) {
+			t.Errorf("%d entries: got %q, want only %s: %v", size, got, live, err)
+		}
+		return s.reads
+	}
+	if small, large := reads(20), reads(3*ChunkSlots); small != large {
+		t.Errorf("%d iterations for a small map, and %d for a large one", small, large)
 	}
 }
 

@@ -20,7 +20,10 @@ import (
 type filter []term
 
 // A term matches an entry if one of its tests accepts the key, or the value.
-type term struct{ key, value []test }
+type term struct {
+	key, value []test
+	exact      [][]byte // exact has all keys that the term matches, if it names them in full.
+}
 
 type test func(b []byte) bool
 
@@ -40,7 +43,7 @@ func parseFilter(q *status.Query, t *keytext.Types) (f filter, err error) {
 		if err != nil {
 			return nil, err
 		}
-		f = append(f, term{key: []test{keys.Match}})
+		f = append(f, term{key: []test{keys.Match}, exact: keys.Exact()})
 	}
 	if strings.TrimSpace(q.Text) == "" {
 		return f, nil
