@@ -7,6 +7,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/go-json-experiment/json"
+	"github.com/go-json-experiment/json/jsontext"
+
 	"github.com/mapgossip/mapgossip/internal/keytext"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/quickjson"
@@ -28,18 +31,37 @@ type bpftoolElement struct {
 // bpftoolBytes is an array of bytes, or the error that bpftool prints in place of a value.
 type bpftoolBytes struct{ hex, failure string }
 
-func (b *bpftoolBytes) UnmarshalJSON(text []byte) error {
-	var failed struct{ Error string }
-	if text[0] == '{' && quickjson.Unmarshal(text, &failed) == nil && failed.Error != "" {
+var errNoBytes = errors.New("a key or a value is no array of bytes")
+
+// UnmarshalJSONFrom reads the tokens of the array, because a string for each byte would cost as much
+// as the rest of a load.
+func (b *bpftoolBytes) UnmarshalJSONFrom(in *jsontext.Decoder) error {
+	if in.PeekKind() == '{' {
+		var failed struct{ Error string }
+		if json.UnmarshalDecode(in, &failed) != nil || failed.Error == "" {
+			return errNoBytes
+		}
 		b.failure = failed.Error
 		return nil
 	}
-	var each []string
-	if quickjson.Unmarshal(text, &each) != nil {
-		return errors.New("a key or a value is no array of bytes")
+	opening, err := in.ReadToken()
+	if err != nil || opening.Kind() == 'n' {
+		return err
 	}
-	b.hex = strings.ReplaceAll(strings.Join(each, ""), "0x", "")
-	return nil
+	digits := make([]byte, 0, 128)
+	for opening.Kind() == '[' && in.PeekKind() == '"' {
+		quoted, err := in.ReadValue()
+		if err != nil {
+			return err
+		}
+		digits = append(digits, bytes.TrimPrefix(quoted[1:len(quoted)-1], []byte("0x"))...)
+	}
+	if opening.Kind() != '[' || in.PeekKind() != ']' {
+		return errNoBytes
+	}
+	b.hex = string(digits)
+	_, err = in.ReadToken()
+	return err
 }
 
 // readBpftool reads the output of 'bpftool -j map dump'.

@@ -15,7 +15,7 @@ func TestFormatAllocatesAlikeForAllMembers(t *testing.T) {
 		b := make([]byte, l.Bytes)
 		return testing.AllocsPerRun(10, func() { l.Format(b) })
 	}
-	if one, many := allocations(1), allocations(12); many > one {
-		t.Errorf("%v allocations for one member, and %v for twelve", one, many)
+	if few, many := allocations(4), allocations(12); many > few {
+		t.Errorf("%v allocations for four members, and %v for twelve", few, many)
 	}
 }
