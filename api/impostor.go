@@ -72,8 +72,6 @@ func (a *Answer[T]) isFromAgent() bool {
 	// Streams have millions of rows, so a row with a key is not decoded twice.
 	case *node.Entry:
 		return value.Key != "" || has("key")
-	case *Line:
-		return value.Key != "" || has("key")
 	case *node.Change:
 		return value.Key != "" || has("key")
 	case *node.Difference:

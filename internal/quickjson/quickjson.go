@@ -14,12 +14,6 @@ func Unmarshal(text []byte, to any) error {
 	return unmarshal(text, to, json.RejectUnknownMembers(false))
 }
 
-// UnmarshalExact is Unmarshal for JSON that a program wrote. Names must have the case of the struct's
-// tags, which makes it cheaper to skip a member.
-func UnmarshalExact(text []byte, to any) error {
-	return unmarshal(text, to, json.MatchCaseInsensitiveNames(false))
-}
-
 // UnmarshalKnown is Unmarshal that refuses a member for which a struct has no field.
 func UnmarshalKnown(text []byte, to any) error {
 	return unmarshal(text, to, json.RejectUnknownMembers(true))
