@@ -31,14 +31,15 @@ type chunk struct {
 
 // Entries calls fn with the entries of a map that match q, one chunk at a time and in no particular
 // order. It formats no other entries, and ignores q's cursor and limit. An entry that is added or
-// removed during the call may or may not be passed. See also node.Node.Entries.
+// removed during the call may or may not be passed. The next chunk reuses the slice.
 func Entries(ctx context.Context, from Source, q status.Query, fn func([]status.Entry) error) error {
 	l, err := newListing(ctx, from, q)
 	if err != nil {
 		return err
 	}
+	var entries []status.Entry
 	return l.each(ctx, func(copies []reconcile.Copy) error {
-		entries := make([]status.Entry, len(copies))
+		entries = slices.Grow(entries[:0], len(copies))[:len(copies)]
 		fields := l.fields.Fingerprint()
 		for i := range copies {
 			entries[i] = l.listed(copies[i])
