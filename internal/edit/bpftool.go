@@ -2,14 +2,17 @@ package edit
 
 import (
 	"bytes"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
+	"github.com/go-json-experiment/json"
+	"github.com/go-json-experiment/json/jsontext"
+
 	"github.com/mapgossip/mapgossip/internal/keytext"
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/quickjson"
 )
 
 const doubtCPUs keytext.Doubt = "its CPUs have different values: declare the fields that differ as count or local, " +
@@ -28,18 +31,37 @@ type bpftoolElement struct {
 // bpftoolBytes is an array of bytes, or the error that bpftool prints in place of a value.
 type bpftoolBytes struct{ hex, failure string }
 
-func (b *bpftoolBytes) UnmarshalJSON(text []byte) error {
-	var failed struct{ Error string }
-	if text[0] == '{' && json.Unmarshal(text, &failed) == nil && failed.Error != "" {
+var errNoBytes = errors.New("a key or a value is no array of bytes")
+
+// UnmarshalJSONFrom reads the tokens of the array, because a string for each byte would cost as much
+// as the rest of a load.
+func (b *bpftoolBytes) UnmarshalJSONFrom(in *jsontext.Decoder) error {
+	if in.PeekKind() == '{' {
+		var failed struct{ Error string }
+		if json.UnmarshalDecode(in, &failed) != nil || failed.Error == "" {
+			return errNoBytes
+		}
 		b.failure = failed.Error
 		return nil
 	}
-	var each []string
-	if json.Unmarshal(text, &each) != nil {
-		return errors.New("a key or a value is no array of bytes")
+	opening, err := in.ReadToken()
+	if err != nil || opening.Kind() == 'n' {
+		return err
 	}
-	b.hex = strings.ReplaceAll(strings.Join(each, ""), "0x", "")
-	return nil
+	digits := make([]byte, 0, 128)
+	for opening.Kind() == '[' && in.PeekKind() == '"' {
+		quoted, err := in.ReadValue()
+		if err != nil {
+			return err
+		}
+		digits = append(digits, bytes.TrimPrefix(quoted[1:len(quoted)-1], []byte("0x"))...)
+	}
+	if opening.Kind() != '[' || in.PeekKind() != ']' {
+		return errNoBytes
+	}
+	b.hex = string(digits)
+	_, err = in.ReadToken()
+	return err
 }
 
 // readBpftool reads the output of 'bpftool -j map dump'.
@@ -56,7 +78,7 @@ func (l *list) readBpftool(in *lines) error {
 	in.keepPrintable() // The member "formatted" may have any bytes.
 	return l.eachObject(in, malformed, func(text []byte, _ int) error {
 		var e bpftoolElement
-		if err := json.Unmarshal(text, &e); err != nil {
+		if err := quickjson.Unmarshal(text, &e); err != nil {
 			return malformed(err)
 		}
 		if err := l.addElement(&e); err != nil {

@@ -62,7 +62,7 @@ func printJSON(by *layout.Layout, b []byte) json.RawMessage {
 	if !by.Known() || by.Bytes != len(b) {
 		return fmt.Appendf(nil, `"0x%x"`, b)
 	}
-	return layout.AppendJSON(nil, by, b)
+	return layout.AppendJSON(make([]byte, 0, 8*len(b)), by, b)
 }
 
 // orNumber returns by, or an integer in host order if by is unknown and an integer has that size.
@@ -71,6 +71,18 @@ func orNumber(by *layout.Layout, size int) *layout.Layout {
 		return &layout.Layout{Kind: layout.Int, Bytes: size}
 	}
 	return by
+}
+
+// ParseKeys returns the keys that match one of the texts, which are as for Declaration.Parse.
+func (t *Types) ParseKeys(texts []string) (all Keys, err error) {
+	for _, text := range texts {
+		keys, err := t.Declared.Parse(text, t.Shape, t.Key)
+		if err != nil {
+			return Keys{}, fmt.Errorf("key %q: %w", Shorten(text), err)
+		}
+		all = all.Or(keys)
+	}
+	return all, nil
 }
 
 // IsNull reports whether a member of a JSON object is missing or null.

@@ -74,7 +74,7 @@ func SearchValues(text string, size int, by layout.Layout) (Keys, error) {
 	}
 	if n, differs := otherNumber(strings.TrimSpace(text), values.first(), &by); differs {
 		number, _ := ParseValues(spellNumber(n, size, &by), size, by) // An error leaves no readings.
-		values.readings = append(values.readings, number.readings...)
+		values = values.Or(number)
 	}
 	return values, nil
 }
@@ -86,8 +86,7 @@ func parse(text string, shape mapwatch.Shape, by layout.Layout) (Keys, error) {
 		by = layout.Layout{Kind: layout.Int, Type: "index", Bytes: 4}
 	}
 	p := keyParser{bytes: shape.KeyBytes, trie: shape.Type == mapwatch.TypeLPMTrie}
-	err := p.parse(text, by)
-	if len(p.found) == 0 {
+	if err := p.parse(text, by); err != nil {
 		return Keys{}, err
 	}
 	for i, r := range p.found {
@@ -108,6 +107,7 @@ type keyParser struct {
 	untyped bool
 }
 
+// parse returns an error if the text has no reading.
 func (p *keyParser) parse(text string, by layout.Layout) error {
 	typed, mask, err := by.ParsePattern(text)
 	isTyped := by.Known() && err == nil && len(typed) == p.bytes
@@ -124,6 +124,9 @@ func (p *keyParser) parse(text string, by layout.Layout) error {
 	if isTyped {
 		p.add(typed, mask)
 	}
+	if isTyped && strings.ContainsAny(text, "={") { // No form without a type has these characters.
+		return nil
+	}
 	p.masked(text)
 	p.octets(text)
 	if !isTyped || !layout.IsHostOrderAddress(&by) {
@@ -136,6 +139,8 @@ func (p *keyParser) parse(text string, by layout.Layout) error {
 		}
 	}
 	switch {
+	case len(p.found) > 0:
+		return nil
 	case !by.Known() && p.trie:
 		return fmt.Errorf("want a prefix, such as 10.0.0.0/8, or %d bytes in hex; there are no types to read it by", p.bytes)
 	case !by.Known():
@@ -227,7 +232,7 @@ func decimals(text string, count int) ([]byte, bool) {
 // address reads IP addresses, with or without a prefix length. Programs keep an IPv4 address in
 // 16 bytes as ::ffff:10.0.0.1, or in the first four.
 func (p *keyParser) address(text string) {
-	text = strings.NewReplacer("[", "", "]", "").Replace(text)
+	text = strings.ReplaceAll(strings.ReplaceAll(text, "[", ""), "]", "")
 	prefix := ParsePrefix(text)
 	if !prefix.IsValid() {
 		return
@@ -297,6 +302,9 @@ func (k Keys) Exact() (keys [][]byte) {
 	}
 	return keys
 }
+
+// Or returns the keys that are in k or in other, for Match.
+func (k Keys) Or(other Keys) Keys { return Keys{readings: slices.Concat(k.readings, other.readings)} }
 
 // Texts returns each interpretation of the parsed text in hex, as a text that Parse accepts without
 // a type, such as 0x0a000001 or 0x0a000000/0xff000000.

@@ -37,7 +37,7 @@ func (l Layout) Find(path string) (Part, error) {
 		rest = rest[len(name):]
 		m, found := p.Layout.member(name)
 		if !found {
-			names := p.Layout.fieldNames()
+			names := FieldNames(&p.Layout)
 			if len(names) == 0 {
 				return Part{}, fmt.Errorf("no member %s in %s, which has no members", name, p.Layout.Type)
 			}
@@ -66,9 +66,16 @@ func (l *Layout) firstName(path string) string {
 
 // member returns the field of that name.
 func (l *Layout) member(name string) (member, bool) {
-	for _, m := range l.appendMembers(nil, 0, false) {
-		if m.name == name {
-			return m, true
+	for i := range l.Fields {
+		f := &l.Fields[i]
+		switch {
+		case f.Name == "" && f.Layout.isAggregate():
+			if m, found := f.Layout.member(name); found {
+				m.offset += f.Offset
+				return m, true
+			}
+		case f.Name == name && name != "":
+			return member{f.Name, f.Offset, f.Bits, &f.Layout}, true
 		}
 	}
 	return member{}, false
