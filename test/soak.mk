@@ -97,7 +97,7 @@ soak-lab: demo # the emulated machines themselves
 soak-nat: # a NAT with real packets between namespaces of this machine
 	$(ROOTTEST) -tags e2e ./test/e2e/nat
 
-soak-tutorial: example-tools # the commands of docs/tutorial.md, in network namespaces of this machine
+soak-tutorial: example-tools # the lab of docs/failover.md, in network namespaces of this machine
 	$(ROOTTEST) -tags e2e ./test/manual/tutorial
 
 soak-bpftrace: # the recipe of docs/programs.md, on three emulated hosts

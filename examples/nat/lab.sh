@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The lab of docs/tutorial.md: two hosts that run nat.bpf.c, in namespaces of this machine.
+# The lab of docs/failover.md: two hosts that run nat.bpf.c, in namespaces of this machine.
 #
 #   client ──┬── nat-1 ──┬── server
 #            └── nat-2 ──┘

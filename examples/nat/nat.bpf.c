@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause
 
 /*
- * The NAT of docs/tutorial.md: a source NAT for TCP in tc, on the interface to the
+ * The NAT of docs/failover.md: a source NAT for TCP in tc, on the interface to the
  * outside. It knows nothing of mapgossip. It drops packets of unknown connections.
  *
  * connections  has the public port of each connection, and the timer that ends it.

@@ -1,4 +1,4 @@
-// Package tutorial follows docs/tutorial.md command by command, in the lab that the page builds:
+// Package tutorial follows the first section of docs/failover.md command by command, in the lab that the page builds:
 //
 //	make soak-tutorial
 //

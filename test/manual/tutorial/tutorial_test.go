@@ -32,11 +32,13 @@ type step struct {
 
 func steps(t *testing.T) (all []step) {
 	t.Helper()
-	page, err := os.ReadFile("../../../docs/tutorial.md")
+	page, err := os.ReadFile("../../../docs/failover.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, found := range block.FindAllStringSubmatch(string(page), -1) {
+	// The lab has no keepalived. Package deploy tests the files for a pair.
+	labSteps, _, _ := strings.Cut(string(page), "\n## A pair with keepalived\n")
+	for _, found := range block.FindAllStringSubmatch(labSteps, -1) {
 		switch kind, text := found[1], found[2]; {
 		case kind == "yaml":
 			all = append(all, step{config: text})
