@@ -11,4 +11,7 @@
 //
 // HAZARD: only its name identifies a member. A member that keeps its name and changes its meaning,
 // such as its unit, is copied.
+//
+// HAZARD: the last host with one layout is down for longer than the tombstones are kept. Its last
+// writes can then win over later deletes on the hosts with the other layout.
 package convert

@@ -1,5 +1,5 @@
-// Package quota runs examples/quota, and the commands of docs/your-program.md and docs/quotas.md as
-// they stand there, on hosts in namespaces:
+// Package quota runs examples/quota, and the commands of docs/your-program.md, docs/structs.md
+// and docs/quotas.md as they stand there, on hosts in namespaces:
 //
 //	make test-guides
 package quota

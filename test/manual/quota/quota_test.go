@@ -66,6 +66,7 @@ func buildCopy(t *testing.T) (loader, next string) {
 
 	program, err := os.ReadFile(dir + "/quota.bpf.c")
 	check(t, err)
+	commands = append(commands, blocks(t, "docs/structs.md", "sh", 2)...)
 	grown := strings.NewReplacer(
 		"struct rule {", "struct rule { __u64 tenant;",
 		"struct client {", "struct client { __u64 seen;",
@@ -119,8 +120,12 @@ func TestGuides(t *testing.T) {
 
 	const guide, quotas = "docs/your-program.md", "docs/quotas.md"
 	maps := blocks(t, guide, "c", 2)[0]
-	// The timed bans are a map of their own, which the tests of the command put cover.
-	commands := slices.DeleteFunc(blocks(t, guide, "sh", 7), func(block string) bool { return strings.Contains(block, "put bans") })
+	// The timed bans and the maps without a pin are other maps, which the tests of the command put
+	// and of the target dev: cover.
+	commands := slices.DeleteFunc(blocks(t, guide, "sh", 6), func(block string) bool {
+		return strings.Contains(block, "put bans") || strings.Contains(block, "=dev:")
+	})
+	commands = append(commands, blocks(t, "docs/structs.md", "sh", 2)...)
 	grown := strings.Replace(maps, "__u32 action;", "__u32 priority; __u32 action;", 1)
 	refused := strings.Replace(grown, "__u32 priority;", "__u32 zone; __u32 port;", 1)
 
