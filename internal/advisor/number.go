@@ -30,7 +30,7 @@ func proposeNumbers(all []*candidate) {
 					c.setField(f)
 					translated = true
 				default:
-					c.ask("if hosts number the rows of %s in different ways, add the field '%s: %s'. After by, name what identifies a row on all hosts; in a union, add when (docs/maps.md)", table.Name, f.Name, f)
+					c.ask("if hosts number the rows of %s in different ways, add the field '%s: %s'. After by, name what identifies a row on all hosts; in a union, add when (docs/reference/fields.md)", table.Name, f.Name, f)
 					open = true
 				}
 			}

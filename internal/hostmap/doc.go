@@ -14,4 +14,7 @@
 // A Map promises what mapwatch.Map does, and its writes keep local fields. Scans may run on any
 // goroutine; everything that writes belongs to the caller's event loop. The package starts no
 // goroutine and does not decide which version wins. Start reading at Map and Opener.Open.
+//
+// HAZARD: one inner map of Copies refuses an entry, as a full hash map does. Only a hook can then
+// report a change of that key, so the entry can overwrite a change in place.
 package hostmap

@@ -46,4 +46,7 @@
 //
 // HAZARD: the wall clock is wrong when a host boots, and is set while the agent runs. Times that this
 // host wrote before it booted then move with those of this boot, and are wrong by as much.
+//
+// HAZARD: the owner removes one of two rows to which a value refers. Its element keeps both numbers
+// unchanged, so it follows another row if the other number is reused meanwhile.
 package schema
