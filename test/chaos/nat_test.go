@@ -407,7 +407,7 @@ func (c *chaosRun) givesOut() string {
 }
 
 // hasOnlyOwn reports whether the host wrote every entry of a map. Its agent then need not move a
-// port counter: see docs/reference/ports.md.
+// port counter.
 func (h *chaosHost) hasOnlyOwn(name string) bool {
 	if h.agent == nil {
 		return false
@@ -424,7 +424,7 @@ func (h *chaosHost) hasOnlyOwn(name string) bool {
 
 // interrupted notes writes to answers during which the agent was killed. It cannot delete an
 // element and release its port in one step, so the ports of these deletes may leak: see
-// docs/reference/ports.md.
+// docs/reference/limits.md.
 func (n *nat) interrupted(ops []mapwatch.Op) {
 	for i := range ops {
 		if ops[i].Delete {

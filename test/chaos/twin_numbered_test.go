@@ -122,7 +122,7 @@ func (n *numberedTwin) packet(connection int) delivery {
 		n.chosen[connection] = make(map[string]bool)
 	}
 	n.chosen[connection][d.translation] = true
-	if d.begun && time.Since(n.reused) < tableRead { // the limit in docs/reference/fields.md
+	if d.begun && time.Since(n.reused) < tableRead { // Other hosts use the old row until they read the table again.
 		maps.Copy(n.chosen[connection], n.retired)
 	}
 	return d

@@ -59,4 +59,17 @@
 // connections out of its maps (preexisting.go).
 //
 // docs/guarantees.md states what is promised, and under which premises.
+//
+// HAZARD: a program inserts a key just before a takeover writes that key, and the agent has not
+// seen the insert. The takeover can overwrite it, so the connection changes its server after its
+// first packet.
+//
+// HAZARD: a handover is undone after the address had moved. If the new host is absent, or packets
+// change only timers, the connections that timed out on the old host meanwhile are lost.
+//
+// HAZARD: a connection ends on its new host before that host has changed or refreshed it. The
+// connection then stays on the other hosts until it expires.
+//
+// HAZARD: the owner returns under another node ID. Its idle connections belong to the old ID until
+// they are used, so implied expiry and the cleanups of other hosts can delete them.
 package lifetime
