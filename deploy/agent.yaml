@@ -3,9 +3,9 @@
 #   mapgossip agent --config /etc/mapgossip/agent.yaml --check    says whether it is right
 #   systemctl reload mapgossip                                    puts maps, join, keyring, operator, http-host, on-event and log-level in force
 #
-# Each setting is a flag without its dashes: 'mapgossip agent --help' explains them, and
-# 'mapgossip help options' the options of a map. What is commented out here has its default,
-# unless the line above it says otherwise.
+# Each setting is a flag without its dashes, except that maps stands for --map.
+# 'mapgossip agent --help' explains them, and 'mapgossip help options' the options of a map.
+# What is commented out here has its default, unless the line above it says otherwise.
 
 # What to replicate. The name is that of the map in the cluster, by default the last part of
 # the path. All members must use the same one. A target /sys/fs/bpf/lb/* takes each map there.

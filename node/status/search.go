@@ -2,7 +2,7 @@ package status
 
 // A Query selects one page of a map's entries, in the order of their keys.
 type Query struct {
-	Text       string // Text is a filter, as docs/reference/page.md describes it. An empty Text matches all entries.
+	Text       string // Text is a filter, as docs/operating.md describes it. An empty Text matches all entries.
 	Writer     string // Writer, if set, is the node ID of the member that wrote the entries.
 	Tombstones bool   // Tombstones includes deleted keys.
 
