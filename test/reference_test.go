@@ -145,13 +145,13 @@ func source(t *testing.T, file string) string {
 func configurationPage(t *testing.T) string {
 	const file = "deploy/agent.yaml"
 	return fmt.Sprintf("The packages install [this file](../../%s). The [help page of the agent](commands.md#mapgossip-agent) explains each setting, "+
-		"and [Configure your maps](../maps.md) explains the options of a map.\n\n```yaml\n%s```\n", file, source(t, file))
+		"and [Options of a map](../maps.md) explains the items of `maps`.\n\n```yaml\n%s```\n", file, source(t, file))
 }
 
 func httpPage(t *testing.T) string {
 	return fmt.Sprintf("The agent answers at `--http`, and the [HTTP guide](../http.md) has examples. Answers are JSON, unless the list says otherwise; "+
 		"the [OpenAPI file](../../api/openapi.json) has their members. "+
-		"The route that searches a map has [further parameters](page.md#search-over-http).\n\n```text\n%s```\n", source(t, "api/testdata/index.txt"))
+		"The route that searches a map has [pages](../http.md#load-and-list).\n\n```text\n%s```\n", source(t, "api/testdata/index.txt"))
 }
 
 func metricsPage(t *testing.T) string {
