@@ -9,7 +9,7 @@ import (
 	"github.com/mapgossip/mapgossip/test/poll"
 )
 
-// TestDowngrade follows docs/reference/upgrades.md: the last release opens the state of this source
+// TestDowngrade follows "Roll back" in CHANGELOG.md: the last release opens the state of this source
 // tree. Only that state shows that a program deleted an element while the agent was down.
 func TestDowngrade(t *testing.T) {
 	need.Long(t)
