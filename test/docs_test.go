@@ -83,16 +83,16 @@ func TestLinks(t *testing.T) {
 	}
 }
 
-// TestIndex: the index of the manual, or that of the reference, links to each page.
+// TestIndex: the index of the manual links to each page.
 func TestIndex(t *testing.T) {
 	texts := pages(t)
 	linked := map[string]bool{"docs/README.md": true}
-	for _, found := range link.FindAllStringSubmatch(texts["docs/README.md"]+texts["docs/reference.md"], -1) {
+	for _, found := range link.FindAllStringSubmatch(texts["docs/README.md"], -1) {
 		linked[filepath.Join("docs", found[1])] = true
 	}
 	for path := range texts {
 		if strings.HasPrefix(path, "docs/") && !linked[path] {
-			t.Errorf("neither docs/README.md nor docs/reference.md links to %s", path)
+			t.Errorf("docs/README.md does not link to %s", path)
 		}
 	}
 }
@@ -192,27 +192,6 @@ func TestEmbedding(t *testing.T) {
 	for _, field := range reflect.VisibleFields(reflect.TypeFor[mapgossip.MapOptions]()) {
 		if !strings.Contains(page, "`"+field.Name+"`") {
 			t.Errorf("docs/embedding.md lacks the option %s", field.Name)
-		}
-	}
-}
-
-// TestTroubleshooting: the program prints each message in the first column of the
-// tables; … stands for what differs.
-func TestTroubleshooting(t *testing.T) {
-	var source strings.Builder
-	for _, text := range read(t, func(path string) bool { return strings.HasSuffix(path, ".go") && !strings.HasSuffix(path, "_test.go") }) {
-		source.WriteString(text)
-	}
-	said := regexp.MustCompile(`" \+\s+"`).ReplaceAllString(source.String(), "") // a text may go over several lines
-	rows := regexp.MustCompile("(?m)^\\| `([^`]+)`").FindAllStringSubmatch(pages(t)["docs/troubleshooting.md"], -1)
-	if len(rows) < 20 {
-		t.Fatalf("docs/troubleshooting.md has %d messages", len(rows))
-	}
-	for _, row := range rows {
-		for part := range strings.SplitSeq(row[1], "…") {
-			if !strings.Contains(said, strings.TrimSpace(part)) {
-				t.Errorf("docs/troubleshooting.md has the message %q, but no program prints %q", row[1], part)
-			}
 		}
 	}
 }

@@ -2,7 +2,7 @@
 //
 // Each scrape takes one Observation and derives all series from it. The package counts nothing
 // itself, and does no work between scrapes. Names, labels and help texts are a contract:
-// docs/reference.md lists them. No label comes from keys or values, so the configured maps and the
+// docs/reference/metrics.md lists them. No label comes from keys or values, so the configured maps and the
 // members bound the number of series. few.go bounds it in a cluster of any size, and is all that
 // remembers earlier scrapes.
 //

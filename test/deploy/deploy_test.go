@@ -36,8 +36,8 @@ func files(t *testing.T) map[string]string {
 	t.Helper()
 	texts := make(map[string]string)
 	for _, name := range []string{"README.md", "SECURITY.md", "docs/alternatives.md", "docs/deploy.md", "docs/failover.md", "docs/guarantees.md",
-		"docs/incidents.md", "docs/maps.md", "docs/operating.md", "docs/troubleshooting.md", "docs/tutorial.md", "docs/blocklist.md", "docs/kernels.md",
-		"docs/your-program.md", "docs/quotas.md"} {
+		"docs/incidents.md", "docs/maps.md", "docs/operating.md", "docs/troubleshooting.md", "docs/quickstart.md", "docs/blocklist.md", "docs/kernels.md",
+		"docs/your-program.md", "docs/quotas.md", "docs/structs.md"} {
 		texts[name] = read(t, name)
 	}
 	reference, err := fs.Glob(os.DirFS(root), "docs/reference/*.md")
