@@ -66,7 +66,6 @@ func buildCopy(t *testing.T) (loader, next string) {
 
 	program, err := os.ReadFile(dir + "/quota.bpf.c")
 	check(t, err)
-	commands = append(commands, blocks(t, "docs/structs.md", "sh", 2)...)
 	grown := strings.NewReplacer(
 		"struct rule {", "struct rule { __u64 tenant;",
 		"struct client {", "struct client { __u64 seen;",

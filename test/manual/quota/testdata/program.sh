@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# program.sh MAPGOSSIP OBJECT GROWN REFUSED START PUT CHECK FITZ LOAD REPLACE follows docs/your-program.md and docs/structs.md on three hosts.
+# program.sh MAPGOSSIP OBJECT GROWN REFUSED START PUT CHECK FITZ LOAD REPLACE follows docs/your-program.md and docs/structs.md
+# on three hosts.
 # GROWN is OBJECT with another member in its rules, and REFUSED has a further one in its place, which
 # may be a rename. The script runs in the repository's root.
 . examples/cluster/hosts.sh
