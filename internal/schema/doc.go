@@ -47,6 +47,9 @@
 // HAZARD: the wall clock is wrong when a host boots, and is set while the agent runs. Times that this
 // host wrote before it booted then move with those of this boot, and are wrong by as much.
 //
+// HAZARD: the wall clock was ahead, and is set back. With the option refresh, other hosts keep the
+// later times until these have passed.
+//
 // HAZARD: the owner removes one of two rows to which a value refers. Its element keeps both numbers
 // unchanged, so it follows another row if the other number is reused meanwhile.
 package schema

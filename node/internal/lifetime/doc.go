@@ -67,6 +67,13 @@
 // HAZARD: a handover is undone after the address had moved. If the new host is absent, or packets
 // change only timers, the connections that timed out on the old host meanwhile are lost.
 //
+// HAZARD: during a handover, the old host flushes its maps, and a late connection there changes a
+// dependent that several connections share. Unless a scan has seen the dependent shared, the change
+// looks like a reused port, and ends the earlier connections that show no packet on the new host.
+//
+// HAZARD: with expire, an agent returns without state after more than that time. It can delete
+// elements that show no recent use, and bring back connections that have ended.
+//
 // HAZARD: a connection ends on its new host before that host has changed or refreshed it. The
 // connection then stays on the other hosts until it expires.
 //
