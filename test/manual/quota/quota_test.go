@@ -119,8 +119,12 @@ func TestGuides(t *testing.T) {
 
 	const guide, quotas = "docs/your-program.md", "docs/quotas.md"
 	maps := blocks(t, guide, "c", 2)[0]
-	// The timed bans are a map of their own, which the tests of the command put cover.
-	commands := slices.DeleteFunc(blocks(t, guide, "sh", 7), func(block string) bool { return strings.Contains(block, "put bans") })
+	// The timed bans and the maps without a pin are other maps, which the tests of the command put
+	// and of the target dev: cover.
+	commands := slices.DeleteFunc(blocks(t, guide, "sh", 6), func(block string) bool {
+		return strings.Contains(block, "put bans") || strings.Contains(block, "=dev:")
+	})
+	commands = append(commands, blocks(t, "docs/structs.md", "sh", 2)...)
 	grown := strings.Replace(maps, "__u32 action;", "__u32 priority; __u32 action;", 1)
 	refused := strings.Replace(grown, "__u32 priority;", "__u32 zone; __u32 port;", 1)
 
