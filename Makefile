@@ -255,8 +255,8 @@ bench: ## a table of figures, each beside a yardstick measured in the same run, 
 	$(ROOT) $(GO) run ./test/cmd/bench -entries 100000 -run '^(renew|churn|tombstones|refresh)$$'
 	$(ROOT) $(GO) run ./test/cmd/bench -entries 10000000 -run '^(firstfill|renew)$$'
 
-bench-compare: ## ROWS='agents|churn' BASE=COMMIT: rows of this tree and of the last release in turns, each ratio with its spread
-	$(ROOT) $(GO) run ./test/cmd/benchcompare $(if $(ROWS),-run '$(value ROWS)') $(if $(BASE),-base '$(BASE)')
+bench-compare: ## ROWS='agents|churn' BASE=COMMIT TURNS=3 ENTRIES=1000000: rows of this tree and of the last release in turns, each ratio with its spread
+	$(ROOT) $(GO) run ./test/cmd/benchcompare $(if $(ROWS),-run '$(value ROWS)') $(if $(BASE),-base '$(BASE)') $(if $(TURNS),-turns $(TURNS)) $(if $(ENTRIES),-entries $(ENTRIES))
 
 bench-parts: ## every Go benchmark that needs no guest
 	$(GO) test -run '^$$' -bench . ./...

@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"time"
@@ -31,8 +30,6 @@ type bench struct {
 	options
 	pipe   *flow
 	agents *flow
-	// installed has the figures of two agents with state and keyring, whose processes have ended.
-	installed *flow
 }
 
 // flow is a pair of processes. All entries went from the first to the second.
@@ -41,7 +38,6 @@ type flow struct {
 	source, target *kernelMap
 	address        string // of the writing agent
 	written        uint64
-	states         string   // If this folder is set, the agents have a keyring, and keep their state below it.
 	dropped        uint64   // The writer's capture dropped so many changes of both passages.
 	arrival        *arrival // in target; nil: none is watched
 	fresh, known   passage  // of new keys, and of the same ones once more
@@ -56,7 +52,7 @@ func (f *flow) close() error {
 	if f == nil {
 		return nil
 	}
-	return errors.Join(f.pair.close(), f.endCarrier(), f.source.close(), f.target.close(), os.RemoveAll(f.states))
+	return errors.Join(f.pair.close(), f.endCarrier(), f.source.close(), f.target.close())
 }
 
 func (b *bench) close() error { return errors.Join(b.pipe.close(), b.agents.close()) }
@@ -72,18 +68,6 @@ func newFlow(entries uint64) (*flow, error) {
 		f.target, err = newKernelMap(entries)
 	}
 	if err != nil {
-		return nil, errors.Join(err, f.close())
-	}
-	return f, nil
-}
-
-// newInstalledFlow is newFlow for agents as they are installed: with state and keyring.
-func newInstalledFlow(entries uint64) (*flow, error) {
-	f, err := newFlow(entries)
-	if err != nil {
-		return nil, err
-	}
-	if f.states, err = os.MkdirTemp("", "mapgossip-bench-"); err != nil {
 		return nil, errors.Join(err, f.close())
 	}
 	return f, nil
@@ -121,18 +105,12 @@ func (b *bench) flows() (pipe, agents *flow, err error) {
 	if b.agents != nil {
 		return b.pipe, b.agents, nil
 	}
-	var pipes, pairs, installed []*flow
+	var pipes, pairs []*flow
 	for range flowRounds {
 		if pipe, err = b.barePipe(); err == nil {
 			pipes = append(pipes, pipe)
-			if agents, err = b.twoAgents(newFlow); err == nil {
+			if agents, err = b.twoAgents(); err == nil {
 				pairs = append(pairs, agents)
-			}
-		}
-		if err == nil && b.run.MatchString("agents") { // No other row needs these figures.
-			if agents, err = b.twoAgents(newInstalledFlow); err == nil {
-				// The agents end now, or their snapshots would slow the next round down.
-				installed, err = append(installed, agents), agents.close()
 			}
 		}
 		if err != nil {
@@ -142,9 +120,6 @@ func (b *bench) flows() (pipe, agents *flow, err error) {
 	if err == nil {
 		b.pipe, pipes = median(pipes)
 		b.agents, pairs = median(pairs)
-		if len(installed) > 0 {
-			b.installed, _ = median(installed)
-		}
 	}
 	for _, f := range append(pipes, pairs...) {
 		err = errors.Join(err, f.close())
@@ -213,9 +188,6 @@ func (b *bench) barePipe() (*flow, error) {
 func (f *flow) start(writer, reader AgentArgs) error {
 	writer.Node, writer.Target = "writer", f.source.target()
 	reader.Node, reader.Target = "reader", f.target.target()
-	if f.states != "" {
-		writer, reader = writer.installed(f.states), reader.installed(f.states)
-	}
 	if err := f.writer.call("Agent.Start", writer, &f.address); err != nil {
 		return err
 	}
@@ -232,8 +204,8 @@ func (f *flow) stopAgents() error {
 }
 
 // twoAgents measures two agents. Afterwards both have the same entries.
-func (b *bench) twoAgents(create func(entries uint64) (*flow, error)) (*flow, error) {
-	f, err := create(b.entries)
+func (b *bench) twoAgents() (*flow, error) {
+	f, err := newFlow(b.entries)
 	if err != nil {
 		return nil, err
 	}
@@ -250,10 +222,30 @@ func (b *bench) twoAgents(create func(entries uint64) (*flow, error)) (*flow, er
 	if err == nil {
 		err = f.checkWriter(b.entries)
 	}
+	if err == nil {
+		err = f.awaitIdle()
+	}
 	if err != nil {
 		return nil, errors.Join(err, f.close())
 	}
 	return f, nil
+}
+
+// awaitIdle returns when both processes together take less than a twentieth of a core. After a burst,
+// agents still write snapshots, which would slow the next measurement down.
+func (f *flow) awaitIdle() error {
+	const window = 250 * time.Millisecond
+	_, err := await(func() (bool, error) {
+		_, writer, reader, err := f.cost(func() error {
+			time.Sleep(window)
+			return nil
+		})
+		return writer+reader < window/20, err
+	}, 0, patience)
+	if err != nil {
+		return fmt.Errorf("wait until the agents are idle: %w", err)
+	}
+	return nil
 }
 
 // checkWriter checks every byte of the writer's map after the second passage, as run does for the
@@ -281,9 +273,6 @@ func (b *bench) profiled(f *flow, fn func() error) error {
 		return err
 	}
 	for p, name := range map[*process]string{f.writer: "writer.prof", f.reader: "reader.prof"} {
-		if f.states != "" {
-			name = "installed-" + name
-		}
 		if err := p.call("Process.StartProfile", filepath.Join(folder, name), &None{}); err != nil {
 			return err
 		}

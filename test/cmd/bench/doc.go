@@ -14,6 +14,8 @@
 // has no clock, no merge and no membership. Like the two agents that it is
 // compared with, its two ends are two processes.
 //
+// Every agent has a keyring and keeps state, as a user's agent does.
+//
 // An entry has 16 bytes of key and 64 of value. CPU is the user and system time
 // of both ends, including the writing program. Bytes are everything that
 // loopback carried: also headers, acknowledgements and probes of other members.

@@ -24,21 +24,21 @@ import (
 // firewalls installs a firewall on both hosts, and replicates its state if asked to.
 type firewalls func(t *topology, replicate bool) (replicator, error)
 
-// replicator is the daemon on the active host. It is zero without replication.
+// replicator has the daemons of both hosts. It is zero without replication.
 type replicator struct {
-	process *os.Process
-	capture string // an agent's capture mode
+	processes [2]*os.Process
+	capture   string // an agent's capture mode
 }
 
 // bpfFirewalls installs bpf/firewall.bpf.c, and agents with the default configuration.
 func bpfFirewalls(t *topology, replicate bool) (replicator, error) {
+	return scannedFirewalls(t, replicate, 0)
+}
+
+// scannedFirewalls is bpfFirewalls with a scan interval. 0 is the default, which permits quick scans.
+func scannedFirewalls(t *topology, replicate bool, scans time.Duration) (replicator, error) {
 	var agents [2]*process
 	var seed string
-	states, err := os.MkdirTemp("", "bench-state")
-	if err != nil {
-		return replicator{}, err
-	}
-	t.onClose(func() { os.RemoveAll(states) })
 	for i, host := range t.hosts {
 		if err := host.do(func() error {
 			target, err := attachFirewall(t)
@@ -49,8 +49,8 @@ func bpfFirewalls(t *topology, replicate bool) (replicator, error) {
 				return err
 			}
 			t.onClose(agents[i].kill)
-			args := AgentArgs{Node: fmt.Sprint("host", i), Bind: syncAddress(i), Target: target, Join: seed, Exchanges: true}
-			return agents[i].call("Agent.Start", args.installed(states), &seed)
+			args := AgentArgs{Node: fmt.Sprint("host", i), Bind: syncAddress(i), Target: target, Join: seed, ScanInterval: scans, Exchanges: true}
+			return agents[i].call("Agent.Start", args, &seed)
 		}); err != nil {
 			return replicator{}, err
 		}
@@ -66,7 +66,7 @@ func bpfFirewalls(t *topology, replicate bool) (replicator, error) {
 	if err := active.call("Agent.Status", None{}, &status); err != nil {
 		return replicator{}, err
 	}
-	return replicator{active.command.Process, status.Maps[0].Capture}, nil
+	return replicator{[2]*os.Process{agents[0].command.Process, agents[1].command.Process}, status.Maps[0].Capture}, nil
 }
 
 // attachFirewall attaches the programs in the current namespace, and returns their map as an
@@ -118,7 +118,7 @@ func netfilterFirewalls(t *topology, replicate bool) (replicator, error) {
 			return replicator{}, err
 		}
 	}
-	return replicator{process: daemons[activeHost]}, nil
+	return replicator{processes: daemons}, nil
 }
 
 // startConntrackd returns when a host's conntrackd answers on its control socket.

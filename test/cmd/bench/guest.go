@@ -16,23 +16,26 @@ import (
 
 const benchPath = "github.com/mapgossip/mapgossip/test/cmd/bench"
 
-// inGuest runs this program with a role in an emulated machine, where hooks work,
-// and reads the JSON that it prints.
-func inGuest(ctx context.Context, host lab.HostConfig, as string, result any) error {
-	return withGuest(ctx, host, func(h *lab.Host) error {
+// hookKernel is the guest's version of Linux.
+const hookKernel = "6.12"
+
+// hooksInGuest runs this program with roleHooks in an emulated machine, where hooks work.
+func hooksInGuest(ctx context.Context) (costs hookCosts, err error) {
+	err = withGuest(ctx, func(h *lab.Host) error {
 		c := h.Command(ctx, "bench")
-		c.Env = []string{role + "=" + as}
+		c.Env = []string{role + "=" + roleHooks}
 		out, err := c.Output()
 		if err != nil {
-			return fmt.Errorf("measure %s on Linux %s: %w", as, host.Kernel, err)
+			return fmt.Errorf("measure hooks on Linux %s: %w", hookKernel, err)
 		}
-		return json.NewDecoder(bytes.NewReader(out)).Decode(result)
+		return json.NewDecoder(bytes.NewReader(out)).Decode(&costs)
 	})
+	return costs, err
 }
 
 // withGuest calls use while an emulated machine runs that has this program. The first call fetches what
 // that needs.
-func withGuest(ctx context.Context, host lab.HostConfig, use func(*lab.Host) error) (err error) {
+func withGuest(ctx context.Context, use func(*lab.Host) error) (err error) {
 	folder, err := os.MkdirTemp("", "mapgossip-bench-")
 	if err != nil {
 		return err
@@ -46,7 +49,7 @@ func withGuest(ctx context.Context, host lab.HostConfig, use func(*lab.Host) err
 	if err := lab.Install(ctx, os.Stderr, programs...); err != nil {
 		return err
 	}
-	host.Name = "guest"
+	host := lab.HostConfig{Name: "guest", Kernel: hookKernel, ByInstructions: true}
 	l, err := lab.New(ctx, lab.Config{
 		Hosts: []lab.HostConfig{host},
 		Files: map[string]string{"/lab/bench": binary}, Programs: programs,

@@ -3,11 +3,11 @@
 package main
 
 import (
-	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"os"
 	"runtime"
 	"slices"
@@ -30,17 +30,21 @@ const (
 // hookState says what is attached while updates are measured.
 type hookState struct {
 	mode    mapwatch.Mode // empty: nothing is attached
-	watched bool          // the written map is watched; otherwise another one is
+	watched bool          // the written map is watched; otherwise another one of its type is
+	array   bool          // the maps are arrays; otherwise hash maps
 }
 
 // modeFullRing is mapwatch.ModeFexit with a ring that nobody reads.
 const modeFullRing mapwatch.Mode = "fexit, full ring"
 
+// hookStates begins with the states in which nothing is attached.
 func hookStates() []hookState {
 	return []hookState{
-		{}, {modeNothing, false}, {modeTwo, false}, {modeLeast, false}, {modeLeast, true},
-		{mapwatch.ModeFexit, false}, {mapwatch.ModeFexit, true}, {modeFullRing, true},
-		{mapwatch.ModeFentry, false}, {mapwatch.ModeFentry, true},
+		{}, {array: true},
+		{mode: modeNothing}, {mode: modeTwo}, {mode: modeLeast}, {mode: modeLeast, watched: true},
+		{mode: mapwatch.ModeFexit}, {mode: mapwatch.ModeFexit, watched: true}, {mode: modeFullRing, watched: true},
+		{mode: mapwatch.ModeFentry}, {mode: mapwatch.ModeFentry, watched: true},
+		{mode: mapwatch.ModeFexit, array: true}, {mode: mapwatch.ModeFexit, watched: true, array: true},
 	}
 }
 
@@ -50,7 +54,7 @@ type hookWay string
 const (
 	wayCall    hookWay = "system call"
 	wayBatch   hookWay = "batch call, an entry"
-	wayProgram hookWay = "BPF program"
+	wayProgram hookWay = "helper call" // The instructions of the calling program do not count.
 )
 
 func hookWays() []hookWay { return []hookWay{wayCall, wayBatch, wayProgram} }
@@ -68,7 +72,7 @@ func (c hookCosts) of(way hookWay, s hookState) float64 {
 }
 
 func costName(way hookWay, s hookState) string {
-	return fmt.Sprintf("%s, %s, watched %v", way, s.mode, s.watched)
+	return fmt.Sprintf("%s, %+v", way, s)
 }
 
 // serveHooks measures hookCosts and prints them.
@@ -86,29 +90,28 @@ func measureHooks() (_ hookCosts, err error) {
 		return hookCosts{}, err
 	}
 	defer func() { err = errors.Join(err, host.Close()) }()
-	var maps [2]*kernelMap // the first one is watched
-	var opened [2]mapwatch.Map
-	var writers [2]*hookWriter
-	for i := range maps {
-		if maps[i], err = newKernelMap(hookKeys); err != nil {
+	var hashes, arrays [2]hookWriter // Only the first map of each type is ever watched.
+	for i := range hashes {
+		defer hashes[i].close()
+		defer arrays[i].close()
+		if err := errors.Join(hashes[i].open(host, ebpf.Hash), arrays[i].open(host, ebpf.Array)); err != nil {
 			return hookCosts{}, err
 		}
-		defer maps[i].close()
-		if opened[i], err = host.Open(maps[i].target()); err != nil {
-			return hookCosts{}, err
-		}
-		defer opened[i].Close()
-		if writers[i], err = newHookWriter(maps[i]); err != nil {
-			return hookCosts{}, err
-		}
-		defer writers[i].program.Close()
 	}
 	costs := hookCosts{NS: make(map[string]float64)}
 	if costs.InstructionNS, err = timeInstruction(); err != nil {
 		return hookCosts{}, err
 	}
-	watch := func(mode mapwatch.Mode) (detach func() error, err error) {
-		watch, err := host.Watch(opened[:1], mapwatch.Options{Mode: mode})
+	attach := func(mode mapwatch.Mode, w *hookWriter) (detach func() error, err error) {
+		switch {
+		case mode == "":
+			return func() error { return nil }, nil
+		case isYardstick(mode):
+			return attachLeast(mode, w.opened.Shape().ID)
+		case mode == modeFullRing:
+			return watchWithFullRing(host, w)
+		}
+		watch, err := host.Watch([]mapwatch.Map{w.opened}, mapwatch.Options{Mode: mode})
 		if err != nil {
 			return nil, err
 		}
@@ -122,45 +125,41 @@ func measureHooks() (_ hookCosts, err error) {
 			return watch.Close()
 		}, nil
 	}
-	var attached mapwatch.Mode
+	var attached hookState
 	detach := func() error { return nil }
 	defer func() { err = errors.Join(err, detach()) }()
 	for _, s := range hookStates() {
-		if s.mode != attached {
+		writers := &hashes
+		if s.array {
+			writers = &arrays
+		}
+		if s.mode != attached.mode || s.array != attached.array {
 			if err := errors.Join(detach(), awaitDetached()); err != nil {
 				return hookCosts{}, err
 			}
-			attach := watch
-			if isYardstick(s.mode) {
-				attach = func(mode mapwatch.Mode) (func() error, error) { return attachLeast(mode, opened[0].Shape().ID) }
-			} else if s.mode == modeFullRing {
-				attach = func(mapwatch.Mode) (func() error, error) { return watchWithFullRing(host, opened[0], writers[0]) }
-			}
 			detach = func() error { return nil }
-			next, err := attach(s.mode)
+			next, err := attach(s.mode, &writers[0])
 			if err != nil {
 				return hookCosts{}, err
 			}
-			detach, attached = next, s.mode
+			detach, attached = next, s
 		}
-		w := writers[1]
+		w := &writers[1]
 		if s.watched {
-			w = writers[0]
+			w = &writers[0]
 		}
 		for _, way := range hookWays() {
-			samples, err := w.time(way)
-			if err != nil {
+			if costs.NS[costName(way, s)], err = w.time(way); err != nil {
 				return hookCosts{}, err
 			}
-			costs.NS[costName(way, s)] = slices.Min(samples) // what else runs only adds to it
 		}
 	}
 	return costs, nil
 }
 
 // watchWithFullRing watches a map, and fills the ring. detach fails if the ring has taken a record since.
-func watchWithFullRing(host *mapwatch.Host, m mapwatch.Map, w *hookWriter) (detach func() error, err error) {
-	watch, err := host.Watch([]mapwatch.Map{m}, mapwatch.Options{Mode: mapwatch.ModeFexit, RingBytes: os.Getpagesize(), Queue: 1})
+func watchWithFullRing(host *mapwatch.Host, w *hookWriter) (detach func() error, err error) {
+	watch, err := host.Watch([]mapwatch.Map{w.opened}, mapwatch.Options{Mode: mapwatch.ModeFexit, RingBytes: os.Getpagesize(), Queue: 1})
 	if err != nil {
 		return nil, err
 	}
@@ -236,29 +235,66 @@ func awaitDetached() error {
 
 // hookWriter updates a map as fast as each way allows.
 type hookWriter struct {
-	m       *kernelMap
+	m       *ebpf.Map
+	opened  mapwatch.Map
 	program *ebpf.Program
-	keys    []key
+	caller  *ebpf.Program // caller is program without the helper call.
+	keys    []byte
 	values  []value
 }
 
-func newHookWriter(m *kernelMap) (*hookWriter, error) {
-	w := &hookWriter{m: m, keys: make([]key, hookKeys), values: make([]value, hookKeys)}
-	for i := range w.keys {
-		w.keys[i], w.values[i] = driven(uint64(i), hookKeys)
+// open creates a hash map or an array, and the programs. The caller closes w, also after an error.
+func (w *hookWriter) open(host *mapwatch.Host, kind ebpf.MapType) (err error) {
+	spec := &ebpf.MapSpec{Type: kind, KeySize: keyBytes, ValueSize: valueBytes, MaxEntries: hookKeys}
+	if kind == ebpf.Array {
+		spec.KeySize = 4
 	}
+	m, err := createKernelMap(spec)
+	if err != nil {
+		return err
+	}
+	w.m = m.m
+	for i := range uint64(hookUpdates) {
+		k, v := driven(i, hookKeys)
+		w.keys = append(w.keys, k[:spec.KeySize]...)
+		w.values = append(w.values, v)
+	}
+	if w.program, err = loadWriter(w.m, asm.FnMapUpdateElem.Call()); err != nil {
+		return err
+	}
+	if w.caller, err = loadWriter(w.m); err != nil {
+		return err
+	}
+	opened, err := host.Open(m.target())
+	if err == nil {
+		w.opened = opened
+	}
+	return err
+}
+
+func (w *hookWriter) close() {
+	if w.opened != nil {
+		w.opened.Close()
+	}
+	w.caller.Close()
+	w.program.Close()
+	w.m.Close()
+}
+
+// loadWriter loads a program that prepares the update of a random key, and then runs call.
+func loadWriter(m *ebpf.Map, call ...asm.Instruction) (*ebpf.Program, error) {
 	// Do not use XDP here: the kernel then waits for all CPUs before it runs
 	// the program repeatedly.
-	program, err := ebpf.NewProgram(&ebpf.ProgramSpec{Type: ebpf.SocketFilter, License: "GPL", Instructions: updateInstructions(m.m)})
+	program, err := ebpf.NewProgram(&ebpf.ProgramSpec{Type: ebpf.SocketFilter, License: "GPL",
+		Instructions: slices.Concat(argumentInstructions(m), call, asm.Instructions{asm.Return()})})
 	if err != nil {
 		return nil, fmt.Errorf("load a program that updates a map: %w", err)
 	}
-	w.program = program
-	return w, nil
+	return program, nil
 }
 
-// updateInstructions update a random key of the map.
-func updateInstructions(m *ebpf.Map) asm.Instructions {
+// argumentInstructions set the arguments for the update of a random key of the map.
+func argumentInstructions(m *ebpf.Map) asm.Instructions {
 	const keyAt, valueAt = -keyBytes, -keyBytes - valueBytes
 	program := asm.Instructions{
 		asm.FnGetPrandomU32.Call(),
@@ -277,37 +313,58 @@ func updateInstructions(m *ebpf.Map) asm.Instructions {
 		asm.Mov.Reg(asm.R3, asm.RFP),
 		asm.Add.Imm(asm.R3, valueAt),
 		asm.Mov.Imm(asm.R4, 0),
-		asm.FnMapUpdateElem.Call(),
-		asm.Return(),
 	)
 }
 
-// time returns samples of one way, in nanoseconds for each update.
-func (w *hookWriter) time(way hookWay) ([]float64, error) {
+// time returns the nanoseconds of one update.
+func (w *hookWriter) time(way hookWay) (float64, error) {
+	switch way {
+	case wayCall:
+		return leastTime(timed(w.call))
+	case wayBatch:
+		return leastTime(timed(w.batch))
+	}
+	whole, err := leastTime(repeated(w.program))
+	if err != nil {
+		return 0, err
+	}
+	caller, err := leastTime(repeated(w.caller))
+	return whole - caller, err
+}
+
+// A hookSample makes hookUpdates updates, and returns the nanoseconds for each.
+type hookSample func() (float64, error)
+
+// leastTime returns the least of hookSamples samples, because whatever else runs only adds to a sample.
+func leastTime(sample hookSample) (float64, error) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
-	samples := make([]float64, hookSamples)
-	for i := range samples {
-		began := now()
-		took := time.Duration(0)
-		var err error
-		switch way {
-		case wayCall:
-			err = w.call()
-		case wayBatch:
-			err = w.batch()
-		case wayProgram:
-			took, err = w.run()
-		}
+	least := math.Inf(1)
+	for range hookSamples {
+		ns, err := sample()
 		if err != nil {
-			return nil, fmt.Errorf("update a map by %s: %w", way, err)
+			return 0, fmt.Errorf("update a map: %w", err)
 		}
-		samples[i] = float64(took)
-		if took == 0 {
-			samples[i] = float64(now()-began) / hookUpdates
-		}
+		least = min(least, ns)
 	}
-	return samples, nil
+	return least, nil
+}
+
+// timed samples system calls.
+func timed(update func() error) hookSample {
+	return func() (float64, error) {
+		began := now()
+		err := update()
+		return float64(now()-began) / hookUpdates, err
+	}
+}
+
+// repeated samples a program, which the kernel runs repeatedly and times itself.
+func repeated(program *ebpf.Program) hookSample {
+	return func() (float64, error) {
+		_, took, err := program.Benchmark(make([]byte, 64), hookUpdates, nil)
+		return float64(took), err
+	}
 }
 
 // Call bpf(2) directly: the cost of a library would hide that of the hooks.
@@ -320,9 +377,10 @@ type elementAttr struct {
 }
 
 func (w *hookWriter) call() error {
-	attr := elementAttr{fd: uint32(w.m.m.FD())}
+	attr := elementAttr{fd: uint32(w.m.FD())}
+	keySize := len(w.keys) / hookUpdates
 	for i := range hookUpdates {
-		attr.key, attr.value = unsafe.Pointer(&w.keys[i%hookKeys]), unsafe.Pointer(&w.values[i%hookKeys])
+		attr.key, attr.value = unsafe.Pointer(&w.keys[i*keySize]), unsafe.Pointer(&w.values[i])
 		if err := bpf(unix.BPF_MAP_UPDATE_ELEM, unsafe.Pointer(&attr), unsafe.Sizeof(attr)); err != nil {
 			return err
 		}
@@ -337,7 +395,7 @@ type batchAttr struct {
 }
 
 func (w *hookWriter) batch() error {
-	attr := batchAttr{fd: uint32(w.m.m.FD()), count: hookUpdates, keys: unsafe.Pointer(&w.keys[0]), values: unsafe.Pointer(&w.values[0])}
+	attr := batchAttr{fd: uint32(w.m.FD()), count: hookUpdates, keys: unsafe.Pointer(&w.keys[0]), values: unsafe.Pointer(&w.values[0])}
 	return bpf(unix.BPF_MAP_UPDATE_BATCH, unsafe.Pointer(&attr), unsafe.Sizeof(attr))
 }
 
@@ -351,13 +409,4 @@ func bpf(command uintptr, attr unsafe.Pointer, size uintptr) error {
 			return errno
 		}
 	}
-}
-
-// run makes the kernel run the program repeatedly and returns the average time,
-// as the kernel measured it.
-func (w *hookWriter) run() (time.Duration, error) {
-	packet := make([]byte, 64)
-	binary.NativeEndian.PutUint64(packet, 1)
-	_, took, err := w.program.Benchmark(packet, hookUpdates, nil)
-	return took, err
 }

@@ -38,7 +38,7 @@ func driven(n, keys uint64) (k key, v value) {
 	return k, v
 }
 
-// kernelMap is a hash map. Other processes of this program open it by its ID.
+// kernelMap is a map, usually a hash map. Other processes of this program open it by its ID.
 type kernelMap struct {
 	m    *ebpf.Map
 	id   uint32
@@ -47,9 +47,13 @@ type kernelMap struct {
 
 func newKernelMap(entries uint64) (*kernelMap, error) {
 	// The map has no name. All members share one kernel, so a map without a program would look like a stale pin of its namesake.
-	m, err := ebpf.NewMap(&ebpf.MapSpec{Type: ebpf.Hash, KeySize: keyBytes, ValueSize: valueBytes, MaxEntries: uint32(entries)})
+	return createKernelMap(&ebpf.MapSpec{Type: ebpf.Hash, KeySize: keyBytes, ValueSize: valueBytes, MaxEntries: uint32(entries)})
+}
+
+func createKernelMap(spec *ebpf.MapSpec) (*kernelMap, error) {
+	m, err := ebpf.NewMap(spec)
 	if err != nil {
-		return nil, fmt.Errorf("create a map of %d entries: %w", entries, err)
+		return nil, fmt.Errorf("create a map of %d entries: %w", spec.MaxEntries, err)
 	}
 	info, err := m.Info()
 	if err != nil {

@@ -120,23 +120,16 @@ func residentBytes(pid int, field string) (int64, error) {
 	return 0, fmt.Errorf("read resident memory: %s does not tell it", path)
 }
 
-// cpuOf returns the CPU time that another process has used so far.
-func cpuOf(pid int) (time.Duration, error) {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	if err != nil {
-		return 0, fmt.Errorf("read the CPU time of a process: %w", err)
-	}
-	_, rest, _ := strings.Cut(string(text), ") ") // after its name
-	fields := strings.Fields(rest)
-	var ticks int64 // 100 a second
-	for _, at := range []int{11, 12} {
-		n, err := strconv.ParseInt(fields[at], 10, 64)
-		if err != nil {
-			return 0, fmt.Errorf("read the CPU time of a process: %w", err)
+// cpuOf returns the CPU time that some processes have used so far.
+func cpuOf(pids ...int) (sum time.Duration, err error) {
+	for _, pid := range pids {
+		var t unix.Timespec
+		if err := unix.ClockGettime(int32(^pid<<3|2), &t); err != nil { // clock_getcpuclockid(3) computes this ID.
+			return 0, fmt.Errorf("read the CPU time of process %d: %w", pid, err)
 		}
-		ticks += n
+		sum += time.Duration(t.Nano())
 	}
-	return time.Duration(ticks) * 10 * time.Millisecond, nil
+	return sum, nil
 }
 
 // sleepsOf returns how often threads of some processes have gone to sleep: each time, something woke

@@ -29,7 +29,6 @@ const (
 	roleTable   = "table"
 	roleProcess = "process"
 	roleHooks   = "hooks" // measures hooks and prints what it found
-	roleWakes   = "wakes" // likewise how often agents wake CPUs
 )
 
 // After timeout, the run is stopped because something hangs.
@@ -93,8 +92,6 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 		return serve(os.Stdin, os.Stdout)
 	case roleHooks:
 		return serveHooks(out)
-	case roleWakes:
-		return serveWakes(out)
 	}
 	o, err := parse(args)
 	if err != nil {
@@ -117,14 +114,9 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 
 // fetch gets the programs of others that rows need, while there is a network.
 func fetch(ctx context.Context, o options) error {
-	for row, kernels := range map[string][]string{"hooks": {hookKernel}, "wakes": wakesKernels()} {
-		if !o.run.MatchString(row) {
-			continue
-		}
-		for _, kernel := range kernels {
-			if err := withGuest(ctx, lab.HostConfig{Kernel: kernel}, func(*lab.Host) error { return nil }); err != nil {
-				return err
-			}
+	if o.run.MatchString("hooks") {
+		if err := withGuest(ctx, func(*lab.Host) error { return nil }); err != nil {
+			return err
 		}
 	}
 	if o.run.MatchString("serf") {
@@ -142,7 +134,7 @@ func fetch(ctx context.Context, o options) error {
 			return err
 		}
 	}
-	if !slices.ContainsFunc([]string{"latency", "busy", "conntrackd", "crash", "sustained"}, o.run.MatchString) {
+	if !slices.ContainsFunc([]string{"latency", "busy", "conntrackd", "crash"}, o.run.MatchString) {
 		return nil
 	}
 	if err := lab.Install(ctx, os.Stderr, "nft", "ip", "nsenter"); err != nil {
@@ -157,13 +149,19 @@ func fetch(ctx context.Context, o options) error {
 	return err
 }
 
-// isolate runs this program again in a network namespace of its own.
+// isolate runs this program again in namespaces of its own, and with a temporary folder of its own. So
+// an interrupted run leaves neither mounts nor the agents' state behind.
 func isolate(ctx context.Context, args []string) error {
+	folder, err := os.MkdirTemp("", "bench-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(folder)
 	c := exec.CommandContext(ctx, "/proc/self/exe", args...)
-	c.Env = append(os.Environ(), role+"="+roleTable)
+	c.Env = append(os.Environ(), role+"="+roleTable, "TMPDIR="+folder)
 	c.Stdout, c.Stderr = os.Stdout, os.Stderr
-	c.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWNET, Pdeathsig: unix.SIGTERM}
-	err := c.Run()
+	c.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWNET, Unshareflags: unix.CLONE_NEWNS, Pdeathsig: unix.SIGTERM}
+	err = c.Run()
 	var exit *exec.ExitError
 	if errors.As(err, &exit) && ctx.Err() == nil {
 		return errRows // the process has printed the reason

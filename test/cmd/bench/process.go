@@ -95,14 +95,23 @@ func (p *Process) StopProfile(None, *None) error {
 	return err
 }
 
-// process is a child process that answers calls.
+// process is a child process that answers calls. It works in a folder of its own, where its agent
+// keeps state.
 type process struct {
 	command *exec.Cmd
 	client  *rpc.Client
 }
 
-func startProcess() (*process, error) {
+func startProcess() (_ *process, err error) {
 	c := exec.Command("/proc/self/exe")
+	if c.Dir, err = os.MkdirTemp("", "mapgossip-bench-"); err != nil {
+		return nil, fmt.Errorf("start a process: %w", err)
+	}
+	defer func() {
+		if err != nil {
+			err = errors.Join(err, os.Remove(c.Dir))
+		}
+	}()
 	c.Env = append(os.Environ(), role+"="+roleProcess)
 	c.Stderr = os.Stderr
 	c.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: unix.SIGKILL}
@@ -146,7 +155,7 @@ func (p *process) setRealTime() error {
 	return nil
 }
 
-// close ends the process and waits for it.
+// close ends the process, waits for it, and deletes its folder.
 func (p *process) close() error {
 	if p == nil {
 		return nil
@@ -155,7 +164,7 @@ func (p *process) close() error {
 	if waited := p.command.Wait(); waited != nil {
 		err = errors.Join(err, fmt.Errorf("process %s: %w", filepath.Base(p.command.Path), waited))
 	}
-	return err
+	return errors.Join(err, os.RemoveAll(p.command.Dir))
 }
 
 // kill ends the process without a word, and waits for it.

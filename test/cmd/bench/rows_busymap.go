@@ -21,7 +21,9 @@ const (
 	// busyStride is a prime that spreads successive packets over the map's memory.
 	busyStride = 7919
 	// busyProbes further elements get no packets, and change once each to measure the delay.
-	busyProbes    = 60
+	busyProbes = 60
+	// busyProbed is what a probe leaves of the 1 that fillBusy has written.
+	busyProbed    = 2
 	busyDelayGoal = 2 * time.Second
 )
 
@@ -30,12 +32,13 @@ type busyKind struct {
 	name      string
 	options   AgentArgs
 	change    asm.Instructions
-	probeAt   int32   // A probe adds one to the replicated number at this offset.
+	probe     asm.Instructions // probe changes the replicated number at probeAt.
+	probeAt   int32
 	readsGoal float64 // The sender may take the CPU time of so many bare reads a second; 0 is no goal.
 }
 
-// busyMapRow measures two agents with state, a keyring and the default scans, while a program on the
-// first host changes a tenth of the elements in place each second, all in turn. The changed field is
+// busyMapRow measures two agents with the default scans, while a program on the first host
+// changes a tenth of the elements in place each second, all in turn. The changed field is
 // `local`, `count up` or `time`.
 //
 // After one pass over the elements, the row measures each agent's CPU time for two passes, and divides
@@ -43,10 +46,12 @@ type busyKind struct {
 // elements once each, and the row polls the other kernel map for them. The packets continue until the
 // last of these probes has arrived.
 func busyMapRow(b *bench) (lines []line, err error) {
+	// An agent holds a map back if a program adds to an undeclared field, so the state is stored.
+	setState := asm.Instructions{asm.Mov.Imm(asm.R1, busyProbed), asm.StoreMem(asm.R7, busyStateAt, asm.R1, asm.DWord)}
 	for _, kind := range []busyKind{
-		{name: "local", options: AgentArgs{Fields: "value[16:24]: local"}, change: addOne(busyCounterAt), probeAt: busyStateAt, readsGoal: 0.9},
-		{name: "count up", options: AgentArgs{Fields: "value[16:24]: count up"}, change: addOne(busyCounterAt), probeAt: busyCounterAt},
-		{name: "time", options: AgentArgs{Fields: "value[8:16]: time", IdleTimeout: 2 * time.Hour}, change: storeTime(busyTimeAt), probeAt: busyStateAt},
+		{name: "local", options: AgentArgs{Fields: "value[16:24]: local"}, change: addOne(busyCounterAt), probe: setState, probeAt: busyStateAt, readsGoal: 0.9},
+		{name: "count up", options: AgentArgs{Fields: "value[16:24]: count up"}, change: addOne(busyCounterAt), probe: addOne(busyCounterAt), probeAt: busyCounterAt},
+		{name: "time", options: AgentArgs{Fields: "value[8:16]: time", IdleTimeout: 2 * time.Hour}, change: storeTime(busyTimeAt), probe: setState, probeAt: busyStateAt},
 	} {
 		cost, err := b.busyMap(kind)
 		if err != nil {
@@ -88,12 +93,12 @@ func (b *bench) busyMap(kind busyKind) (c busyCost, err error) {
 	if b.entries < fullEntries { // A small run only shows that the row works, and need not touch all elements.
 		pass = time.Second
 	}
-	f, err := newInstalledFlow((elements + busyProbes) * 5 / 4)
+	f, err := newFlow((elements + busyProbes) * 5 / 4)
 	if err != nil {
 		return c, err
 	}
 	defer func() { err = errors.Join(err, f.close()) }()
-	bpffs := filepath.Join(f.states, "bpf")
+	bpffs := filepath.Join(f.writer.command.Dir, "bpf")
 	unmount, err := mountBPFFS(bpffs)
 	if err != nil {
 		return c, err
@@ -107,7 +112,7 @@ func (b *bench) busyMap(kind busyKind) (c busyCost, err error) {
 		return c, err
 	}
 	defer load.traffic.Close()
-	if load.probe, err = newPacketProgram(f.source.m, addOne(kind.probeAt)); err != nil {
+	if load.probe, err = newPacketProgram(f.source.m, kind.probe); err != nil {
 		return c, err
 	}
 	defer load.probe.Close()
@@ -218,14 +223,13 @@ func (l *busyLoad) awaitProbes() error {
 
 // pollProbes records the delay of each probe that has arrived.
 func (l *busyLoad) pollProbes() error {
-	const changed = 2 // fillBusy writes 1, and the probe adds 1.
 	var pending []busyProbe
 	for _, p := range l.pending {
 		var got value
 		if err := l.flow.target.m.Lookup(&p.key, &got); err != nil {
 			return fmt.Errorf("look up a probe: %w", err)
 		}
-		if binary.NativeEndian.Uint64(got[l.probeAt:]) == changed {
+		if binary.NativeEndian.Uint64(got[l.probeAt:]) == busyProbed {
 			l.delays = append(l.delays, now()-p.sentAt)
 		} else {
 			pending = append(pending, p)

@@ -21,11 +21,11 @@ var errBehind = errors.New("the rate is not sustained")
 
 // churn is a load of connections that begin and end.
 type churn struct {
-	rate         uint64 // a second
-	life, length time.Duration
+	rate   uint64 // a second
+	length time.Duration
 }
 
-func (c churn) live() uint64 { return c.rate * uint64(c.life/time.Second) }
+func (c churn) live() uint64 { return c.rate * uint64(churnLife/time.Second) }
 
 // run calls open at the rate, with the numbers of the next connections. Each second it calls
 // arrived with the last connection that began churnLag ago, or was to.
@@ -53,7 +53,7 @@ func (c churn) run(open func(first, end uint64) error, arrived func(connection u
 // churnCost is what a carrier took for a churn.
 type churnCost struct {
 	cpu      time.Duration // of both ends for one connection
-	resident [2]int64      // of the larger end at most: in the first two thirds of the time, and in the last
+	resident int64         // resident is the peak of the larger end in the last third of the time.
 	private  int64         // private is the peak of Usage.Private.
 }
 
@@ -75,8 +75,9 @@ func (b *bench) carry(c churn, args *AgentArgs) (cost churnCost, err error) {
 		return c.run(func(first, end uint64) error { opened = end; return open(first, end) }, func(connection uint64) (bool, error) {
 			w, err := f.writer.usage()
 			r, other := f.reader.usage()
-			part := min(3*(now()-began)/(2*c.length), 1)
-			cost.resident[part] = max(cost.resident[part], w.Resident, r.Resident)
+			if now()-began >= 2*c.length/3 {
+				cost.resident = max(cost.resident, w.Resident, r.Resident)
+			}
 			cost.private = max(cost.private, w.Private, r.Private)
 			if from < c.live() {
 				from, fromCPU = opened, w.CPU+r.CPU
@@ -119,7 +120,7 @@ func (f *flow) startChurn(c churn, args *AgentArgs) (open func(first, end uint64
 
 // churnRow measures connections that begin and end, in each way to capture them.
 func churnRow(b *bench) (lines []line, err error) {
-	c := churn{b.entries / churnShare, churnLife, churnFor}
+	c := churn{b.entries / churnShare, churnFor}
 	pipe, err := b.carry(c, nil)
 	if err != nil {
 		return nil, err
@@ -153,12 +154,12 @@ func tombstonesRow(b *bench) ([]line, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := churn{b.entries / churnShare, churnLife, churnLong}
+	c := churn{b.entries / churnShare, churnLong}
 	cost, err := b.carry(c, &AgentArgs{Driven: true, ScanInterval: usualScans})
 	if err != nil {
 		return nil, err
 	}
-	bytes := float64(cost.resident[1]-empty.Resident) / float64(c.live())
+	bytes := float64(cost.resident-empty.Resident) / float64(c.live())
 	private := float64(cost.private-empty.Private) / float64(c.live())
 	return []line{{
 		what: fmt.Sprintf("%d connections/s, memory", c.rate), result: fmt.Sprintf("%.0f B resident for each live connection", bytes),

@@ -229,16 +229,7 @@ func (t *tracking) carrier() carrier {
 	}
 }
 
-func (t *tracking) cpu() (sum time.Duration, err error) {
-	for _, c := range t.daemons {
-		used, err := cpuOf(c.Process.Pid)
-		if err != nil {
-			return 0, err
-		}
-		sum += used
-	}
-	return sum, nil
-}
+func (t *tracking) cpu() (time.Duration, error) { return cpuOf(t.carrier().pids...) }
 
 func (t *tracking) close() {
 	// The next one can begin at once: the end of the other namespace would remove the link later.

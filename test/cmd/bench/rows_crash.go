@@ -17,6 +17,9 @@ const (
 	// handshake that the active host has completed.
 	crashOutage = 100 * time.Millisecond
 
+	// crashIdle is how long the daemons are watched before any traffic, after as much time to settle.
+	crashIdle = 5 * time.Second
+
 	crashScanGoalPercent  = 0.5
 	crashHooksGoalPercent = 0.2
 	// controlLossPercent is the least loss without replication. It is below 100 because a busy client
@@ -26,26 +29,26 @@ const (
 
 // crashes sums up the rounds of one kind of firewall.
 type crashes struct {
-	lost, open   int
-	lostByRound  []int
-	cpu, elapsed time.Duration // of the active host's replicator, under traffic
-	capture      string
+	lost, open  int
+	lostByRound []int
+	cpu         daemonCPU // under traffic
+	capture     string
 }
 
 func (c *crashes) lostPercent() float64 { return 100 * float64(c.lost) / float64(c.open) }
-
-func (c *crashes) cpuPercent() float64 { return 100 * c.cpu.Seconds() / c.elapsed.Seconds() }
 
 func (c *crashes) String() string {
 	return fmt.Sprintf("%d of %d (%.2f %%)", c.lost, c.open, c.lostPercent())
 }
 
 // crashRow measures how many open connections a crash of the active firewall loses, beside conntrackd.
+// Further lines divide the CPU time up: an idle agent has only regular scans and membership, and an
+// agent with a scan interval has no quick scans and sends changes in batches.
 func crashRow(b *bench) ([]line, error) {
 	brief := traffic{longest: 2 * time.Second, timeout: 2 * time.Second}
-	load, rounds := traffic{longest: 10 * time.Second, timeout: 8 * time.Second}, crashRounds
+	load, rounds, idleFor := traffic{longest: 10 * time.Second, timeout: 8 * time.Second}, crashRounds, crashIdle
 	if b.entries < fullEntries {
-		load, rounds = brief, 1
+		load, rounds, idleFor = brief, 1, time.Second
 	}
 	var agents, conntrackd, bpfAlone, netfilterAlone crashes
 	if err := errors.Join(bpfAlone.round(bpfFirewalls, false, brief), netfilterAlone.round(netfilterFirewalls, false, brief)); err != nil {
@@ -59,6 +62,17 @@ func crashRow(b *bench) ([]line, error) {
 		if err := errors.Join(agents.round(bpfFirewalls, true, load), conntrackd.round(netfilterFirewalls, true, load)); err != nil {
 			return nil, err
 		}
+	}
+	var batched crashes
+	eachSecond := func(t *topology, replicate bool) (replicator, error) {
+		return scannedFirewalls(t, replicate, time.Second)
+	}
+	if err := batched.round(eachSecond, true, load); err != nil {
+		return nil, err
+	}
+	idle, err := idleCPU(idleFor)
+	if err != nil {
+		return nil, err
 	}
 	loss := line{
 		what:      "crash, open connections lost",
@@ -74,14 +88,35 @@ func crashRow(b *bench) ([]line, error) {
 		}
 		loss.goal, loss.met = fmt.Sprintf("<= %.1f %%", goal), agents.lostPercent() <= goal
 	}
-	return []line{loss, control, {
-		what:      "  CPU on the active host",
-		result:    fmt.Sprintf("%.1f %% of a core", agents.cpuPercent()),
-		yardstick: fmt.Sprintf("conntrackd: %.1f %%", conntrackd.cpuPercent()),
-		ratio:     ratio(agents.cpuPercent(), conntrackd.cpuPercent()),
-		goal:      "<= 2",
-		met:       agents.cpuPercent() <= 2*conntrackd.cpuPercent(),
-	}}, nil
+	cpuLine := func(what string, ours daemonCPU, host int) line {
+		percent, theirs := ours.percent(host), conntrackd.cpu.percent(host)
+		return line{what: what, result: fmt.Sprintf("%.1f %% of a core", percent),
+			yardstick: fmt.Sprintf("conntrackd under traffic: %.1f %%", theirs), ratio: ratio(percent, theirs)}
+	}
+	active := cpuLine("  CPU on the active host", agents.cpu, activeHost)
+	active.goal, active.met = "<= 2", agents.cpu.percent(activeHost) <= 2*conntrackd.cpu.percent(activeHost)
+	scanned := cpuLine("  the same, one scan a second", batched.cpu, activeHost)
+	scanned.why = fmt.Sprintf("a crash then loses %v", &batched)
+	return []line{loss, control, active, scanned,
+		cpuLine("  the same, without traffic", idle, activeHost),
+		cpuLine("  CPU on the other host", agents.cpu, backupHost),
+	}, nil
+}
+
+// idleCPU measures the agents of two firewalls that get no traffic.
+func idleCPU(length time.Duration) (c daemonCPU, err error) {
+	t := new(topology)
+	defer t.close()
+	if err := t.build(); err != nil {
+		return c, err
+	}
+	agents, err := bpfFirewalls(t, true)
+	if err != nil {
+		return c, err
+	}
+	time.Sleep(length)
+	err = c.watch(agents, length)
+	return c, err
 }
 
 // round adds one crash, in a new topology.
@@ -91,11 +126,11 @@ func (c *crashes) round(install firewalls, replicate bool, load traffic) error {
 	if err := t.build(); err != nil {
 		return err
 	}
-	active, err := install(t, replicate)
+	daemons, err := install(t, replicate)
 	if err != nil {
 		return err
 	}
-	c.capture = active.capture
+	c.capture = daemons.capture
 	if err := serveEchoes(t); err != nil {
 		return err
 	}
@@ -103,14 +138,14 @@ func (c *crashes) round(install firewalls, replicate bool, load traffic) error {
 	defer finish()
 	// The number of open connections is steady after the longest lifetime. The random part keeps the
 	// cut independent of the agent's scans.
-	if err := c.watchCPU(active, load.longest+rand.N(time.Second)); err != nil {
+	if err := c.cpu.watch(daemons, load.longest+rand.N(time.Second)); err != nil {
 		return err
 	}
 	if err := t.cutActive(); err != nil {
 		return err
 	}
 	if replicate {
-		_ = active.process.Kill() // close waits for the process
+		_ = daemons.processes[activeHost].Kill() // close waits for the process
 	}
 	time.Sleep(crashOutage)
 	moved := now()
@@ -120,20 +155,40 @@ func (c *crashes) round(install firewalls, replicate bool, load traffic) error {
 	return c.count(finish(), moved)
 }
 
-// watchCPU sleeps, and adds the CPU time that the replicator has used meanwhile.
-func (c *crashes) watchCPU(r replicator, d time.Duration) error {
-	if r.process == nil {
-		time.Sleep(d)
-		return nil
-	}
-	before, err := cpuOf(r.process.Pid)
+// daemonCPU is the CPU time that the daemon of each host has used while it was watched.
+type daemonCPU struct {
+	used    [2]time.Duration
+	elapsed time.Duration
+}
+
+// percent returns the share of a core that a host's daemon has used.
+func (c daemonCPU) percent(host int) float64 {
+	return 100 * c.used[host].Seconds() / c.elapsed.Seconds()
+}
+
+// watch sleeps, and adds the CPU time that the daemons have used meanwhile.
+func (c *daemonCPU) watch(r replicator, d time.Duration) error {
+	before, err := r.cpu()
 	if err != nil {
 		return err
 	}
 	time.Sleep(d)
-	after, err := cpuOf(r.process.Pid)
-	c.cpu, c.elapsed = c.cpu+after-before, c.elapsed+d
+	after, err := r.cpu()
+	for host := range c.used {
+		c.used[host] += after[host] - before[host]
+	}
+	c.elapsed += d
 	return err
+}
+
+// cpu returns the CPU time of each host's daemon so far, or zero without replication.
+func (r replicator) cpu() (used [2]time.Duration, err error) {
+	for host, p := range r.processes {
+		if p != nil && err == nil {
+			used[host], err = cpuOf(p.Pid)
+		}
+	}
+	return used, err
 }
 
 // count adds the connections that were open when the routes moved.

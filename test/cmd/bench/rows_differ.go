@@ -93,6 +93,7 @@ func newSide(node string, entries uint64, seeds ...string) (*side, error) {
 	config.Node, config.Seeds = node, seeds
 	config.Bind = netip.MustParseAddrPort("127.0.0.1:0")
 	config.SyncInterval = rarely
+	config.Keyring = benchKeyring()
 	config.Logger = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError}))
 	config.Maps = []gossip.Map{{Name: "bench", Type: "hash", KeyBytes: keyBytes, ValueBytes: valueBytes}}
 	s := &side{replica: &replica{store: crdt.NewStore(keyBytes, valueBytes)}, ran: make(chan error, 1)}

@@ -11,10 +11,7 @@ import (
 	"github.com/mapgossip/mapgossip/node"
 )
 
-const (
-	freshGoal, knownGoal = 0.35, 0.4 // Two agents should reach these shares of the pipe's rate.
-	overheadGoal         = 1.3       // State and keyring may multiply the agents' CPU time by this factor.
-)
+const freshGoal, knownGoal = 0.35, 0.4 // Two agents should reach these shares of the pipe's rate.
 
 func (p passage) figures(entries uint64) string {
 	return fmt.Sprintf("%s, CPU %s + %s µs/entry", rate(entries, p.took), each(p.writerCPU, entries), each(p.readerCPU, entries))
@@ -36,15 +33,9 @@ func agentsRow(b *bench) ([]line, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Command benchcompare finds a line of an earlier release by its name, so the plain agents keep theirs.
-	installed := b.installed
 	return slices.Concat(
 		b.rateLines("two agents, new keys", f.fresh, p.fresh, freshGoal, f.dropped),
 		b.rateLines("two agents, known keys", f.known, p.known, knownGoal, f.dropped),
-		b.rateLines("state and keyring, new keys", installed.fresh, p.fresh, freshGoal, installed.dropped),
-		b.overheadLines(installed.fresh, f.fresh),
-		b.rateLines("state and keyring, known keys", installed.known, p.known, knownGoal, installed.dropped),
-		b.overheadLines(installed.known, f.known),
 	), nil
 }
 
@@ -58,16 +49,6 @@ func (b *bench) rateLines(what string, agents, pipe passage, goal float64, dropp
 	}, {
 		what: "  CPU of both ends", result: each(agents.cpu(), b.entries) + " µs/entry",
 		yardstick: each(pipe.cpu(), b.entries) + " µs/entry", ratio: ratio(float64(agents.cpu()), float64(pipe.cpu())),
-	}}
-}
-
-// overheadLines compares the CPU time of agents that have state and keyring with that of plain agents.
-func (b *bench) overheadLines(installed, plain passage) []line {
-	times := float64(installed.cpu()) / float64(plain.cpu())
-	return []line{{
-		what: "  CPU, times that without them", result: each(installed.cpu(), b.entries) + " µs/entry",
-		yardstick: each(plain.cpu(), b.entries) + " µs/entry", ratio: fmt.Sprintf("%.2f", times),
-		goal: fmt.Sprintf("<= %.1f", overheadGoal), met: times <= overheadGoal,
 	}}
 }
 

@@ -36,10 +36,17 @@ type carrier struct {
 	next func() (change func() error, arrived func() (time.Duration, error), err error)
 }
 
-// carried is how long each change took, and how many threads woke up for it: both sorted.
+// carried is how long each change took, how much CPU time both ends used for it, and how many threads
+// woke up: all sorted.
 type carried struct {
-	took  []time.Duration
-	wakes []uint64
+	took, cpu []time.Duration
+	wakes     []uint64
+}
+
+// carriage is what one change cost.
+type carriage struct {
+	took, cpu time.Duration
+	wakes     uint64
 }
 
 func (c carried) String() string {
@@ -91,26 +98,34 @@ func (f *flow) endCarrier() error {
 	return err
 }
 
+// usage returns the CPU time and the wake-ups of both ends so far.
+func (c carrier) usage() (u carriage, err error) {
+	if u.cpu, err = cpuOf(c.pids...); err == nil {
+		u.wakes, err = sleepsOf(c.pids...)
+	}
+	return u, err
+}
+
 // carryOne measures one change. The clock starts before the change is made.
-func (c carrier) carryOne() (took time.Duration, wakes uint64, err error) {
+func (c carrier) carryOne() (carriage, error) {
 	change, arrived, err := c.next()
 	if err != nil {
-		return 0, 0, err
+		return carriage{}, err
 	}
 	time.Sleep(latencyPause / 2)
-	before, err := sleepsOf(c.pids...)
+	before, err := c.usage()
 	if err != nil {
-		return 0, 0, err
+		return carriage{}, err
 	}
 	time.Sleep(latencyPause / 5)
 	start := now()
 	if err := change(); err != nil {
-		return 0, 0, err
+		return carriage{}, err
 	}
 	time.Sleep(latencyPause) // what the change causes later counts, too
-	after, err := sleepsOf(c.pids...)
+	after, err := c.usage()
 	if err != nil {
-		return 0, 0, err
+		return carriage{}, err
 	}
 	var seen time.Duration
 	_, err = await(func() (_ bool, err error) {
@@ -120,7 +135,7 @@ func (c carrier) carryOne() (took time.Duration, wakes uint64, err error) {
 	if err == nil && (seen < start || seen > now()) {
 		err = fmt.Errorf("a change arrived %v after it was made: was the clock set?", seen-start)
 	}
-	return seen - start, after - before, err
+	return carriage{took: seen - start, cpu: after.cpu - before.cpu, wakes: after.wakes - before.wakes}, err
 }
 
 // inTurn measures the carriers change by change, so that all meet the same noise.
@@ -128,90 +143,83 @@ func inTurn(changes uint64, carriers ...carrier) ([]carried, error) {
 	all := make([]carried, len(carriers))
 	for range changes {
 		for i, c := range carriers {
-			took, wakes, err := c.carryOne()
+			one, err := c.carryOne()
 			if err != nil {
 				return nil, err
 			}
-			all[i].took, all[i].wakes = append(all[i].took, took), append(all[i].wakes, wakes)
+			all[i].took = append(all[i].took, one.took)
+			all[i].cpu = append(all[i].cpu, one.cpu)
+			all[i].wakes = append(all[i].wakes, one.wakes)
 		}
 	}
 	for _, c := range all {
 		slices.Sort(c.took)
+		slices.Sort(c.cpu)
 		slices.Sort(c.wakes)
 	}
 	return all, nil
 }
 
-// installedAgents starts two agents with state and keyring.
-func installedAgents() (*flow, error) {
-	f, err := newInstalledFlow(latencyChanges)
+// realTimeAgents starts two agents with real-time priority.
+func realTimeAgents() (*flow, error) {
+	f, err := newFlow(latencyChanges)
 	if err != nil {
 		return nil, err
 	}
-	if err := f.start(AgentArgs{Driven: true, ScanInterval: rarely}, AgentArgs{ScanInterval: rarely}); err != nil {
+	err = f.start(AgentArgs{Driven: true, ScanInterval: rarely}, AgentArgs{ScanInterval: rarely})
+	if err == nil {
+		err = errors.Join(f.writer.setRealTime(), f.reader.setRealTime())
+	}
+	if err != nil {
 		return nil, errors.Join(err, f.close())
 	}
 	return f, nil
 }
 
-// latencies are the results of rows latency and busy.
-type latencies struct{ agents, installed, pipe, conntrackd carried }
-
-// latencies measures single changes while so many other processes compute. If there are any, the
-// installed agents have real-time priority.
-func (b *bench) latencies(computing int) (l latencies, err error) {
+// latencies measures single changes while so many other processes compute. It returns the results of
+// the agents, the bare pipe, conntrackd and the further carriers, in that order.
+func (b *bench) latencies(computing int, further ...carrier) (_ []carried, err error) {
 	p, a, err := b.flows()
 	if err != nil {
-		return l, err
+		return nil, err
 	}
-	f, err := installedAgents()
-	if err != nil {
-		return l, err
-	}
-	defer func() { err = errors.Join(err, f.close(), p.endCarrier(), a.endCarrier()) }()
+	defer func() { err = errors.Join(err, p.endCarrier(), a.endCarrier()) }()
 	t, err := startTracking()
 	defer t.close()
 	if err != nil {
-		return l, err
-	}
-	if computing > 0 {
-		if err := errors.Join(f.writer.setRealTime(), f.reader.setRealTime()); err != nil {
-			return l, err
-		}
+		return nil, err
 	}
 	for range computing {
 		c := exec.Command("sh", "-c", "while :; do :; done")
 		c.Stderr, c.SysProcAttr = os.Stderr, &syscall.SysProcAttr{Setsid: true, Pdeathsig: unix.SIGKILL} // as other services are
 		if err := c.Start(); err != nil {
-			return l, err
+			return nil, err
 		}
 		defer func() {
 			err = errors.Join(err, c.Process.Kill())
 			_ = c.Wait() // it was killed
 		}()
 	}
-	all, err := inTurn(min(latencyChanges, b.entries/250), a.carrier("Agent", b.entries), f.carrier("Agent", latencyChanges), p.carrier("PipeWriter", b.entries), t.carrier())
-	if err != nil {
-		return l, err
-	}
-	return latencies{all[0], all[1], all[2], all[3]}, nil
+	carriers := []carrier{a.carrier("Agent", b.entries), p.carrier("PipeWriter", b.entries), t.carrier()}
+	return inTurn(min(latencyChanges, b.entries/250), append(carriers, further...)...)
 }
 
 func latencyRow(b *bench) ([]line, error) {
-	l, err := b.latencies(0)
+	all, err := b.latencies(0)
 	if err != nil {
 		return nil, err
 	}
-	agents, installed, pipe, conntrackd := l.agents, l.installed, l.pipe, l.conntrackd
+	agents, pipe, conntrackd := all[0], all[1], all[2]
+	cpu, conntrackdCPU := percentile(agents.cpu, 50), percentile(conntrackd.cpu, 50)
 	wakes, pipeWakes := percentile(agents.wakes, 50), percentile(pipe.wakes, 50)
 	return []line{{
 		what: "one change on an idle pair", result: agents.String(), yardstick: "conntrackd: " + conntrackd.String(), ratio: agents.times(conntrackd, 50),
 		goal: fmt.Sprint(latencyGoal, " times, p50 and p99"), met: agents.within(latencyGoal, conntrackd, 50) && agents.within(latencyGoal, conntrackd, 99),
-		why: "the kernel's wake-ups and the packet, as in the bare pipe, take about as long as conntrackd; a turn on each host comes on top",
+		why: "the kernel's wake-ups and the packet, as in the bare pipe, take about as long as conntrackd; an iteration and a write to the journal on each host come on top",
 	}, {
 		what: "  beside the bare pipe", result: agents.String(), yardstick: pipe.String(), ratio: agents.times(pipe, 50),
 	}, {
-		what: "  with state directory and keyring", result: installed.String(), yardstick: "without: " + agents.String(), ratio: installed.times(agents, 50),
+		what: "  CPU of both ends", result: "p50 " + ms(cpu), yardstick: "conntrackd: p50 " + ms(conntrackdCPU), ratio: ratio(cpu.Seconds(), conntrackdCPU.Seconds()),
 	}, {
 		what: "  threads that woke up", result: fmt.Sprintf("p50 %d", wakes), yardstick: fmt.Sprintf("bare pipe: p50 %d", pipeWakes),
 		ratio: ratio(float64(wakes), float64(pipeWakes)),
@@ -220,17 +228,23 @@ func latencyRow(b *bench) ([]line, error) {
 }
 
 // busyRow is latencyRow while other processes compute on every core.
-func busyRow(b *bench) ([]line, error) {
-	l, err := b.latencies(runtime.NumCPU())
+func busyRow(b *bench) (_ []line, err error) {
+	f, err := realTimeAgents()
 	if err != nil {
 		return nil, err
 	}
+	defer func() { err = errors.Join(err, f.close()) }()
+	all, err := b.latencies(runtime.NumCPU(), f.carrier("Agent", latencyChanges))
+	if err != nil {
+		return nil, err
+	}
+	agents, pipe, conntrackd, realTime := all[0], all[1], all[2], all[3]
 	return []line{{
-		what: "one change, every core busy", result: l.agents.String(), yardstick: "bare pipe: " + l.pipe.String(), ratio: l.agents.times(l.pipe, 99),
+		what: "one change, every core busy", result: agents.String(), yardstick: "bare pipe: " + pipe.String(), ratio: agents.times(pipe, 99),
 		why: "without real-time priority, a thread can wait for the next tick of the scheduler: 4 ms at 250 Hz",
 	}, {
-		what: "  real-time, with state and keyring", result: l.installed.String(), yardstick: "conntrackd: " + l.conntrackd.String(), ratio: l.installed.times(l.conntrackd, 99),
-		goal: "p99 " + busyGoal.String(), met: percentile(l.installed.took, 99) <= busyGoal,
+		what: "  with real-time priority", result: realTime.String(), yardstick: "conntrackd: " + conntrackd.String(), ratio: realTime.times(conntrackd, 99),
+		goal: "p99 " + busyGoal.String(), met: percentile(realTime.took, 99) <= busyGoal,
 	}}, nil
 }
 

@@ -77,25 +77,16 @@ func rollOut(start func(i int) (int, error), formed func(i int) bool) (c rollout
 	var used [3]time.Duration
 	for i, pause := range []time.Duration{0, crowdSettle, crowdWatch} {
 		time.Sleep(pause)
-		for _, pid := range pids {
-			var t unix.Timespec
-			if err := unix.ClockGettime(int32(^pid<<3|2), &t); err != nil { // clock_getcpuclockid(3) computes this ID.
-				return c, fmt.Errorf("read the CPU time of process %d: %w", pid, err)
-			}
-			used[i] += time.Duration(t.Nano())
+		if used[i], err = cpuOf(pids...); err != nil {
+			return c, err
 		}
 	}
 	c.cpu, c.idle = used[0], 100*(used[2]-used[1]).Seconds()/crowdWatch.Seconds()/rolloutSize
 	return c, nil
 }
 
-// rollOutAgents starts agents as the guides do: with state, a keyring and the default scans.
+// rollOutAgents starts agents with the default scans.
 func rollOutAgents() (_ rolloutCost, err error) {
-	states, err := os.MkdirTemp("", "mapgossip-bench-")
-	if err != nil {
-		return rolloutCost{}, err
-	}
-	defer os.RemoveAll(states)
 	all, addresses := make([]*process, rolloutSize), make([]string, rolloutSize)
 	started := make(chan *rpc.Call, rolloutSize)
 	var maps []*kernelMap
@@ -114,7 +105,7 @@ func rollOutAgents() (_ rolloutCost, err error) {
 		if all[i], err = startProcess(); err != nil {
 			return 0, err
 		}
-		args := AgentArgs{Node: fmt.Sprintf("lb-%d", i), Target: m.target(), Join: addresses[0], Exchanges: true}.installed(states)
+		args := AgentArgs{Node: fmt.Sprintf("lb-%d", i), Target: m.target(), Join: addresses[0], Exchanges: true}
 		if i == 0 { // The others need the seed's address.
 			err = all[i].call("Agent.Start", args, &addresses[i])
 		} else { // An agent that fails to start keeps the cluster from forming.

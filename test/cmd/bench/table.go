@@ -49,7 +49,6 @@ func rows() []row {
 		{"churn", churnRow},
 		{"tombstones", tombstonesRow},
 		{"restart", restartRow},
-		{"sustained", sustainedRow},
 		{"differ", differRow},
 		{"idle", idleRow},
 		{"refresh", refreshRow},
@@ -66,7 +65,6 @@ func rows() []row {
 		{"writers", writersRow},
 		{"serf", serfRow},
 		{"hooks", hooksRow},
-		{"wakes", wakesRow},
 	}
 }
 

@@ -1,11 +1,10 @@
 // Command benchcompare shows whether this source tree is slower than an earlier commit, by default
 // the last release.
 //
-// It builds test/cmd/bench of both trees, runs the chosen rows of each in turns, and prints each
-// ratio to its yardstick with the spread over the turns. Each tree is measured by its own
-// benchmark, so a row is comparable only while its method stays. If the earlier commit lacks a
-// chosen row, it is measured by this tree's benchmark instead. Run the command as root, from the top
-// of the source tree, on an otherwise idle machine.
+// It builds this tree's test/cmd/bench with the agent of each tree, so that both are measured by the
+// same method. It runs the chosen rows of each in turns, and prints each ratio to its yardstick with
+// the spread over the turns. Run the command as root, from the top of the source tree, on an
+// otherwise idle machine.
 package main
 
 import (
@@ -18,9 +17,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
-	"regexp"
-	"slices"
-	"strings"
+	"strconv"
 	"syscall"
 
 	"github.com/mapgossip/mapgossip/test/upgrade"
@@ -30,9 +27,10 @@ func main() {
 	base := flag.String("base", upgrade.Previous(), "the `commit` to compare with")
 	rows := flag.String("run", "^(agents|latency|firstfill|renew|churn)$", "measure the rows whose name matches this `regexp`")
 	turns := flag.Int("turns", 3, "how often each tree runs")
+	entries := flag.Uint64("entries", 1_000_000, "passed to the benchmark, which scales its maps and loads")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	err := run(ctx, *base, *rows, *turns)
+	err := run(ctx, *base, *turns, []string{"-run", *rows, "-entries", strconv.FormatUint(*entries, 10)})
 	stop()
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "benchcompare:", err)
@@ -40,13 +38,10 @@ func main() {
 	}
 }
 
-func run(ctx context.Context, base, rows string, turns int) error {
+// run compares the trees. args are those of the benchmark.
+func run(ctx context.Context, base string, turns int, args []string) error {
 	if turns < 2 {
 		return fmt.Errorf("-turns %d shows no spread: give at least 2", turns)
-	}
-	chosen, err := regexp.Compile(rows)
-	if err != nil {
-		return fmt.Errorf("flag -run: %w", err)
 	}
 	dir, err := os.MkdirTemp("", "mapgossip-compare-")
 	if err != nil {
@@ -60,20 +55,20 @@ func run(ctx context.Context, base, rows string, turns int) error {
 	if err := extract(ctx, base, trees[0].source); err != nil {
 		return err
 	}
+	if err := lendBenchmark(trees[0], trees[1]); err != nil {
+		return err
+	}
 	for _, t := range trees {
 		if err := t.build(ctx); err != nil {
 			return err
 		}
-	}
-	if err := lendBenchmark(ctx, trees[0], trees[1], chosen); err != nil {
-		return err
 	}
 	var failures []error
 	for turn := range turns {
 		for i := range trees {
 			t := trees[(turn+i)%len(trees)] // The order alternates, so that a drifting machine favours neither tree.
 			fmt.Fprintf(os.Stderr, "turn %d of %d: %s\n", turn+1, turns, t.name)
-			failures = append(failures, t.measure(ctx, rows))
+			failures = append(failures, t.measure(ctx, args))
 			if ctx.Err() != nil {
 				return context.Cause(ctx)
 			}
@@ -93,53 +88,31 @@ const benchFolder = "test/cmd/bench"
 
 func (t *tree) build(ctx context.Context) error {
 	if err := command(ctx, t.source, "go", "build", "-buildvcs=false", "-o", t.program, "./"+benchFolder).Run(); err != nil {
-		return fmt.Errorf("build the benchmark of %s: %w", t.name, err)
+		return fmt.Errorf("build the benchmark with the agent of %s: %w; the benchmark may use only what both trees have", t.name, err)
 	}
 	return nil
 }
 
-// rows returns the names of the benchmark's rows.
-func (t *tree) rows(ctx context.Context) ([]string, error) {
-	names, err := command(ctx, t.source, t.program, "-list").Output()
-	if err != nil {
-		return nil, fmt.Errorf("list the rows of %s: %w", t.name, err)
-	}
-	return strings.Fields(string(names)), nil
-}
-
-// lendBenchmark builds base again with the benchmark of this tree, if its own lacks a chosen row.
-func lendBenchmark(ctx context.Context, base, this *tree, chosen *regexp.Regexp) error {
-	old, err := base.rows(ctx)
-	if err != nil {
-		return err
-	}
-	rows, err := this.rows(ctx)
-	if err != nil {
-		return err
-	}
-	missing := slices.DeleteFunc(rows, func(row string) bool { return !chosen.MatchString(row) || slices.Contains(old, row) })
-	if len(missing) == 0 {
-		return nil
-	}
-	fmt.Fprintf(os.Stderr, "%s lacks the rows %v, and is measured by this tree's benchmark\n", base.name, missing)
-	folder := filepath.Join(base.source, benchFolder)
-	if err := os.RemoveAll(folder); err != nil {
-		return err
-	}
-	if err := os.CopyFS(folder, os.DirFS(filepath.Join(this.source, benchFolder))); err != nil {
-		return fmt.Errorf("copy the benchmark: %w", err)
-	}
-	if err := base.build(ctx); err != nil {
-		return fmt.Errorf("%w; choose a later commit, or leave out the rows %v", err, missing)
+// lendBenchmark replaces the benchmark of base by that of this tree. Package upgrade goes with it,
+// because it names the release that some rows compare with.
+func lendBenchmark(base, this *tree) error {
+	for _, folder := range []string{benchFolder, "test/upgrade"} {
+		to := filepath.Join(base.source, folder)
+		if err := os.RemoveAll(to); err != nil {
+			return err
+		}
+		if err := os.CopyFS(to, os.DirFS(filepath.Join(this.source, folder))); err != nil {
+			return fmt.Errorf("copy the benchmark: %w", err)
+		}
 	}
 	return nil
 }
 
 // measure runs the benchmark once, and shows its table on stderr. It keeps the ratios of a run in
 // which other rows fail.
-func (t *tree) measure(ctx context.Context, rows string) error {
+func (t *tree) measure(ctx context.Context, args []string) error {
 	var table bytes.Buffer
-	c := command(ctx, t.source, t.program, "-run", rows)
+	c := command(ctx, t.source, t.program, args...)
 	c.Stdout = &table
 	err := c.Run()
 	fmt.Fprintln(os.Stderr, &table)
