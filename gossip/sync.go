@@ -152,6 +152,8 @@ func (s syncMaps) Plan(differ []string, mode antientropy.Mode) (fill, repair []s
 	return fill, repair
 }
 
+func (s syncMaps) Group(name string) string { return s.host.spreader.Groups().First(name) }
+
 func (s syncMaps) CanFill(theirs wire.State) bool { return s.host.readiness.hasFilled(theirs) }
 
 func (s syncMaps) MayFold(m antientropy.Map) bool {

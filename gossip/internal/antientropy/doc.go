@@ -6,7 +6,7 @@
 //   - The [Scheduler] (scheduler.go) decides when exchanges run, and holds all limits on concurrent
 //     work.
 //   - An exchange (exchange.go) compares the digests of all maps with one [Peer], and runs a
-//     session for each map that differs.
+//     session for each map that differs, several at once while they are quick (pipeline.go).
 //   - A session (session.go, chunk.go) makes one map equal. It is a state machine without goroutine,
 //     clock or socket. driver.go feeds it messages, and carries out each [Ready] that it returns.
 //
@@ -43,6 +43,6 @@
 // fingerprints, so that a collision does not last.
 //
 // HAZARD: a member can list up to a million fingerprints in one chunk, which costs about 50 MiB
-// while the session lasts. The Scheduler runs at most 5 sessions and serves 16; each direct call of
-// Exchange or SyncMap adds one.
+// while the session lasts. The Scheduler runs at most 5 exchanges of MaxWidth sessions, and serves 32
+// sessions; each direct call of Exchange or SyncMap adds to that.
 package antientropy

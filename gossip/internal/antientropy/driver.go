@@ -10,6 +10,7 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip/internal/rpc"
 	"github.com/mapgossip/mapgossip/gossip/wire"
+	"golang.org/x/sync/semaphore"
 )
 
 const (
@@ -23,6 +24,8 @@ const (
 
 var (
 	errYielded = errors.New("the member began a session about the same map")
+	// errRefused ends a session for which one of the two members has no capacity or no map.
+	errRefused = errors.New("refused")
 	// errWithdrawn ends a session that the other member had given up before its start arrived.
 	errWithdrawn = errors.New("the member has withdrawn its session")
 	// errNotMerged refuses sessions while two clusters merge, because one side might mistake the
@@ -48,8 +51,9 @@ type driver struct {
 	successor *driver // successor is the session that has replaced this session. It is set before the cancellation with errYielded.
 
 	// Peer.mu guards these fields.
-	ending   bool            // This side has sent SyncEnd, so the other member may consider the session over.
-	deferred *wire.SyncStart // deferred is the other member's next session, which finish serves.
+	limit    *semaphore.Weighted // limit is where a served session counts.
+	ending   bool                // This side has sent SyncEnd, so the other member may consider the session over.
+	deferred *wire.SyncStart     // deferred is the other member's next session, which finish serves.
 }
 
 // run drives the session until it completes or fails.
@@ -189,7 +193,7 @@ func (p *Peer) HandleSession(m wire.SyncMessage) {
 		return
 	}
 	if refusal, ok := m.(wire.SyncRefuse); ok {
-		cause := errors.New("refused: " + refusal.Reason)
+		cause := fmt.Errorf("%w: %s", errRefused, refusal.Reason)
 		if d.role == responder {
 			cause = errWithdrawn
 		}
@@ -229,7 +233,7 @@ func (p *Peer) CancelSession(m Map, cause error) {
 // serve starts the responder for a session of the other member, or refuses the session.
 func (p *Peer) serve(start wire.SyncStart) {
 	m := p.member.Maps.Match(start.Map)
-	inbound := p.scheduler.Inbound
+	inbound := p.limitFor(m)
 	switch {
 	case m == nil:
 		p.refuse(start.Session, "map "+start.Map.Name+" is not exchanged with this member")
@@ -242,7 +246,7 @@ func (p *Peer) serve(start wire.SyncStart) {
 		// If both members have started a session about this map at once, and the other member's
 		// takes precedence, that member has ignored ours.
 		if d := p.sessionOf(m); d != nil && d.role == initiator && p.winsTies() {
-			d.cancel(errors.New("the member began one itself, and there are too many"))
+			d.cancel(fmt.Errorf("%w: the member began one itself, and there are too many", errRefused))
 		}
 		return
 	}
@@ -252,6 +256,9 @@ func (p *Peer) serve(start wire.SyncStart) {
 		d.serveAfter(start)
 		return
 	}
+	p.mu.Lock()
+	d.limit = inbound
+	p.mu.Unlock()
 	d.inbox <- start
 	finish := func(err error) {
 		d.finish(err)
@@ -260,6 +267,19 @@ func (p *Peer) serve(start wire.SyncStart) {
 	if !p.scheduler.cfg.Launch(func() { finish(d.run()) }) {
 		finish(errors.New("closed"))
 	}
+}
+
+// limitFor returns the limit in which a new session of the member about m counts. A session that is
+// ending, or that the new one replaces, does not make the new one concurrent.
+func (p *Peer) limitFor(m Map) *semaphore.Weighted {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, d := range p.sessions {
+		if d.limit == p.scheduler.Inbound && d.m != m && !d.ending {
+			return p.scheduler.Concurrent
+		}
+	}
+	return p.scheduler.Inbound
 }
 
 // serveAfter handles a start that d takes precedence over. Normally the two sessions have crossed, and

@@ -84,7 +84,7 @@ func (p *Peer) exchange(ctx context.Context, mode Mode, missed bool) error {
 	}
 	var fillErr error
 	if len(fill) > 0 {
-		fillErr = p.fill(ctx, mode)
+		fillErr = p.fill(ctx, mode, fill)
 	}
 	// Refreshing stale evidence of being in sync needs a session anyway, so further digest
 	// comparisons would only add cost.
@@ -150,51 +150,44 @@ func (p *Peer) recompare(ctx context.Context) (repair []string, postpone bool, e
 	return repair, false, nil
 }
 
-// fill fetches the entries of the maps whose initial sync is not done. While an initial sync from
-// another member runs, fill waits in Immediate mode, and does nothing in Background mode.
-func (p *Peer) fill(ctx context.Context, mode Mode) error {
-	filling := p.scheduler.filling
-	select {
-	case filling <- struct{}{}:
-	default:
-		if mode == Background {
-			return nil
+// fill fetches the entries of the named maps, whose initial sync is not done. It passes by the maps
+// that are being fetched from another member, so that a slow member delays only these. In Immediate
+// mode, fill then waits for these maps, and fetches what is still missing.
+func (p *Peer) fill(ctx context.Context, mode Mode, names []string) error {
+	filling := &p.scheduler.filling
+	for {
+		passed := make(chan (<-chan struct{}), len(names))
+		err := p.pipeline(names, func(c chain) outcome {
+			if busy := filling.take(c.id); busy != nil {
+				passed <- busy
+				return outcome{}
+			}
+			defer filling.release(c.id)
+			unfilled, _ := p.member.Maps.Plan(c.names, mode) // Another member may have filled the maps meanwhile.
+			return p.syncChain(ctx, unfilled)
+		})
+		if err != nil || mode == Background || len(passed) == 0 {
+			return err
 		}
-		select {
-		case filling <- struct{}{}:
-		case <-ctx.Done():
-			return ctx.Err()
+		close(passed)
+		for busy := range passed {
+			select {
+			case <-busy:
+			case <-ctx.Done():
+				return ctx.Err()
+			}
 		}
+		differ, _, err := p.CompareDigests(ctx)
+		if err != nil {
+			return err
+		}
+		names, _ = p.member.Maps.Plan(differ, mode)
 	}
-	defer func() { <-filling }()
-	differ, _, err := p.CompareDigests(ctx) // The previous fill may have brought the entries.
-	if err != nil {
-		return err
-	}
-	fill, _ := p.member.Maps.Plan(differ, mode)
-	return p.syncMaps(ctx, fill)
 }
 
-// syncMaps runs a session for each named map that still exists, in order. It records each completed
-// session as evidence that the map is in sync.
+// syncMaps runs a session for each named map.
 func (p *Peer) syncMaps(ctx context.Context, names []string) error {
-	complete := make(map[Map]int64)
-	var failures []error
-	for _, name := range names {
-		m := p.member.Maps.Find(name)
-		if m == nil {
-			continue
-		}
-		if began, err := p.SyncMap(ctx, m); err != nil {
-			failures = append(failures, fmt.Errorf("map %s: %w", name, err))
-		} else if began != 0 {
-			complete[m] = began
-		}
-	}
-	if len(complete) > 0 && p.member.Evidence.Poll() == nil {
-		p.member.Evidence.Confirm(complete)
-	}
-	return errors.Join(failures...)
+	return p.pipeline(names, func(c chain) outcome { return p.syncChain(ctx, c.names) })
 }
 
 // CompareDigests sends this member's digests, and waits for those of the other member. It returns

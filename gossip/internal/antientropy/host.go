@@ -108,6 +108,9 @@ type Maps interface {
 	// the rest (repair), each in session order. In Background mode it omits the maps whose initial
 	// sync the other member will request itself.
 	Plan(differ []string, mode Mode) (fill, repair []string)
+	// Group returns the name of the first map in the named map's group, or the name itself if the
+	// map is in no group. The sessions of one group run one at a time.
+	Group(name string) string
 	// CanFill reports whether the member's report offers a map whose initial sync is still pending
 	// on this member.
 	CanFill(theirs wire.State) bool

@@ -19,7 +19,7 @@ import (
 const (
 	// Workers is how many requested exchanges run at once. Slow members share one more worker.
 	Workers = 4
-	// MaxInbound limits the sessions that this member serves for others.
+	// MaxInbound limits the sessions that this member serves for others: see Scheduler.Inbound.
 	MaxInbound = 16
 	// queueLength limits the members that wait for a worker.
 	queueLength = 256
@@ -47,23 +47,24 @@ type Config struct {
 
 // Scheduler starts and limits the background work of anti-entropy. Safe for concurrent use.
 type Scheduler struct {
-	// Inbound limits the sessions that this member serves to MaxInbound. Any further session is
-	// refused.
-	Inbound *semaphore.Weighted
+	// Inbound limits the members that this member serves to MaxInbound, and Concurrent their further
+	// sessions. So slow members with many maps take no place from another member. A session beyond
+	// these limits is refused.
+	Inbound, Concurrent *semaphore.Weighted
 
 	cfg      Config
 	due      chan *Peer
-	dueSlow  chan *Peer    // dueSlow is a separate queue, so that overloaded members cannot occupy all workers.
-	filling  chan struct{} // filling holds a token during an initial sync, because a second one would fetch the same entries.
-	deferred atomic.Int32  // deferred counts the consecutive repairs that were postponed for rumors in flight.
+	dueSlow  chan *Peer   // dueSlow is a separate queue, so that overloaded members cannot occupy all workers.
+	filling  claims       // filling has the chains whose initial sync runs, because a second one would fetch the same entries.
+	deferred atomic.Int32 // deferred counts the consecutive repairs that were postponed for rumors in flight.
 
 	exchanges, failures, sessions atomic.Uint64
 }
 
 // New returns a Scheduler. Requested exchanges wait until Start.
 func New(cfg Config) *Scheduler {
-	return &Scheduler{Inbound: semaphore.NewWeighted(MaxInbound), cfg: cfg,
-		due: make(chan *Peer, queueLength), dueSlow: make(chan *Peer, queueLength), filling: make(chan struct{}, 1)}
+	return &Scheduler{Inbound: semaphore.NewWeighted(MaxInbound), Concurrent: semaphore.NewWeighted(MaxInbound), cfg: cfg,
+		due: make(chan *Peer, queueLength), dueSlow: make(chan *Peer, queueLength)}
 }
 
 // Stats has the counters of a Scheduler.

@@ -1,7 +1,6 @@
 package rumor
 
 import (
-	"maps"
 	"sync"
 	"time"
 
@@ -194,5 +193,10 @@ func (fs *flights) drop() {
 func (fs *flights) forget(s *Transfer) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
-	maps.DeleteFunc(fs.bySeq, func(_ uint64, f *flight) bool { return f.transfer == s })
+	for seq, f := range fs.bySeq {
+		if f.transfer == s {
+			delete(fs.bySeq, seq)
+			defer f.release()
+		}
+	}
 }

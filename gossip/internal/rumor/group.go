@@ -38,6 +38,14 @@ func (g Groups) hasLater(mapName string) bool {
 	return group >= 0 && at < len(g[group])-1
 }
 
+// First returns the first map of a map's group, or the map itself if it is in no group.
+func (g Groups) First(mapName string) string {
+	if group, _ := g.place(mapName); group >= 0 {
+		return g[group][0]
+	}
+	return mapName
+}
+
 // Sort puts earlier maps of each group before later ones.
 func (g Groups) Sort(mapNames []string) {
 	slices.SortStableFunc(mapNames, func(a, b string) int {

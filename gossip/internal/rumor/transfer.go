@@ -10,23 +10,23 @@ import (
 )
 
 const (
-	// TransferWindowBytes limits the unacknowledged frames of one Transfer.
+	// TransferWindowBytes limits the unacknowledged frames of all Transfers to one member.
 	TransferWindowBytes = 1 << 20
 	// prefetchSlots is how many entries are prefetched together. The entries of a bucket are
 	// scattered in memory.
 	prefetchSlots = 64
 )
 
-// Transfer sends the entries of one anti-entropy session. It has its own window, so that bulk does
-// not block rumors, but it shares the Sender's acknowledgements and stall detection. It is not safe
-// for concurrent use.
+// Transfer sends the entries of one anti-entropy session. Transfers have a window apart from
+// rumors, so that bulk does not block rumors, but they share the Sender's acknowledgements and stall
+// detection. A Transfer is not safe for concurrent use.
 type Transfer struct {
 	sender   *Sender
 	ctx      context.Context
 	session  wire.Session
 	m        Map
 	progress func()
-	window   *semaphore.Weighted
+	window   *semaphore.Weighted // window holds this Transfer's part of Sender.bulk, for Wait.
 }
 
 // NewTransfer opens a Transfer whose waits end with ctx. progress is called for each acknowledged
@@ -42,20 +42,20 @@ func (t *Transfer) Send(slots []crdt.Slot) error {
 	defer s.shared.writers.Put(batch)
 	for len(slots) > 0 {
 		weight := frameWeight(s.estimate(t.m, len(slots)), TransferWindowBytes)
-		if t.window.Acquire(t.ctx, weight) != nil {
-			return context.Cause(t.ctx)
+		if err := t.reserve(weight); err != nil {
+			return err
 		}
 		batch.Reset(s.to.Link.LocalName(), t.m.Spec())
 		if err := t.m.Read(t.ctx, func(store *crdt.Store) { slots = addSlots(batch, store, slots) }); err != nil {
-			t.window.Release(weight)
+			t.release(weight)
 			return fmt.Errorf("entries to ship: %w", err)
 		}
 		if len(batch.Slots) == 0 {
-			t.window.Release(weight)
+			t.release(weight)
 			continue
 		}
 		release := func() {
-			t.window.Release(weight)
+			t.release(weight)
 			t.progress()
 		}
 		if err := s.sendStream(batch, t.session, &flight{transfer: t, release: release}); err != nil {
@@ -64,6 +64,23 @@ func (t *Transfer) Send(slots []crdt.Slot) error {
 		s.shared.transferred.Add(uint64(len(batch.Slots)))
 	}
 	return nil
+}
+
+// reserve waits until weight more bytes fit into the window.
+func (t *Transfer) reserve(weight int64) error {
+	if t.window.Acquire(t.ctx, weight) != nil {
+		return context.Cause(t.ctx)
+	}
+	if t.sender.bulk.Acquire(t.ctx, weight) != nil {
+		t.window.Release(weight)
+		return context.Cause(t.ctx)
+	}
+	return nil
+}
+
+func (t *Transfer) release(weight int64) {
+	t.sender.bulk.Release(weight)
+	t.window.Release(weight)
 }
 
 // addSlots adds entries to a batch until the frame is full, and returns the remaining slots.
