@@ -69,6 +69,8 @@ type replicator struct {
 		reportMissing([]*binding)
 	}
 
+	pinChecks pacer
+
 	scanTick time.Duration // between two checks whether a scan is due
 	slowHost bool          // Config.Host may take long to read the clocks
 
@@ -407,7 +409,7 @@ func (rp *replicator) housekeep(ctx context.Context) {
 		f(now)
 	}
 	rp.drift.followNames()
-	rp.binder.bindDue(ctx)
+	rp.pinChecks.run(rp.clock.now, func() { rp.binder.bindDue(ctx) })
 	for b := range rp.maps.stores() {
 		b.futures.Forget(now-rp.clock.futureWindow(), rp.clock.wall(now)+int64(rp.clock.maxSkew))
 	}
