@@ -55,13 +55,11 @@ func run(ctx context.Context, base string, turns int, args []string) error {
 	if err := extract(ctx, base, trees[0].source); err != nil {
 		return err
 	}
-	if err := lendBenchmark(trees[0], trees[1]); err != nil {
+	if _, err := trees[1].build(ctx); err != nil {
 		return err
 	}
-	for _, t := range trees {
-		if err := t.build(ctx); err != nil {
-			return err
-		}
+	if err := lendBenchmark(ctx, trees[0], trees[1]); err != nil {
+		return err
 	}
 	var failures []error
 	for turn := range turns {
@@ -86,26 +84,14 @@ type tree struct {
 // benchFolder is the source of the benchmark in each tree.
 const benchFolder = "test/cmd/bench"
 
-func (t *tree) build(ctx context.Context) error {
-	if err := command(ctx, t.source, "go", "build", "-buildvcs=false", "-o", t.program, "./"+benchFolder).Run(); err != nil {
-		return fmt.Errorf("build the benchmark with the agent of %s: %w; the benchmark may use only what both trees have", t.name, err)
+// build builds the benchmark, and returns the compiler's messages.
+func (t *tree) build(ctx context.Context) (messages []byte, err error) {
+	c := command(ctx, t.source, "go", "build", "-buildvcs=false", "-o", t.program, "./"+benchFolder)
+	c.Stderr = nil
+	if messages, err = c.CombinedOutput(); err != nil {
+		return messages, fmt.Errorf("build the benchmark with the agent of %s: %w\n%s", t.name, err, messages)
 	}
-	return nil
-}
-
-// lendBenchmark replaces the benchmark of base by that of this tree. Package upgrade goes with it,
-// because it names the release that some rows compare with.
-func lendBenchmark(base, this *tree) error {
-	for _, folder := range []string{benchFolder, "test/upgrade"} {
-		to := filepath.Join(base.source, folder)
-		if err := os.RemoveAll(to); err != nil {
-			return err
-		}
-		if err := os.CopyFS(to, os.DirFS(filepath.Join(this.source, folder))); err != nil {
-			return fmt.Errorf("copy the benchmark: %w", err)
-		}
-	}
-	return nil
+	return messages, nil
 }
 
 // measure runs the benchmark once, and shows its table on stderr. It keeps the ratios of a run in
