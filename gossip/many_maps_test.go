@@ -171,11 +171,12 @@ func TestHangingSourceDelaysOnlyItsMap(t *testing.T) {
 // A later map of a group gets no entry before the earlier map is complete, although other maps fill
 // at the same time.
 func TestGroupFillsInOrder(t *testing.T) {
-	virtual(t, thin, func(t *testing.T, w *world) {
+	virtual(t, distant, func(t *testing.T, w *world) {
+		const entries = 100_000 // These need several windows.
 		maps := numberedMaps(10)
 		earlier, later := maps[9].Name, maps[8].Name
 		a := startSource(w, maps, 1)
-		a.fill(earlier, fillEntries, 1)
+		a.fill(earlier, entries, 1)
 		b, err := w.open("b", addrB, withMaps(maps, addrA))
 		if err != nil {
 			t.Fatal(err)
@@ -183,8 +184,8 @@ func TestGroupFillsInOrder(t *testing.T) {
 		b.SetGroups([][]string{{earlier, later}})
 		b.run()
 		within(t, time.Minute, "the later map has its entry", func() bool { return b.len(later) > 0 })
-		if got := b.len(earlier); got != fillEntries {
-			t.Errorf("the earlier map has %d of %d entries", got, fillEntries)
+		if got := b.len(earlier); got != entries {
+			t.Errorf("the earlier map has %d of %d entries", got, entries)
 		}
 	})
 }
