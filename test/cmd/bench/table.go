@@ -50,7 +50,6 @@ func rows() []row {
 		{"churn", churnRow},
 		{"tombstones", tombstonesRow},
 		{"restart", restartRow},
-		{"sustained", sustainedRow},
 		{"differ", differRow},
 		{"idle", idleRow},
 		{"refresh", refreshRow},
@@ -68,7 +67,6 @@ func rows() []row {
 		{"writers", writersRow},
 		{"serf", serfRow},
 		{"hooks", hooksRow},
-		{"wakes", wakesRow},
 	}
 }
 
