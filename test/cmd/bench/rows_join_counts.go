@@ -78,12 +78,12 @@ func joinCountsRow(b *bench) ([]line, error) {
 // joinCounts measures a join with that many clients. Afterwards the joiner's host counts in each
 // element, too. It fails unless all sums end exact.
 func (b *bench) joinCounts(clients uint32) (cost countsJoin, err error) {
-	f, err := newInstalledFlow(1)
+	f, err := newFlow(1)
 	if err != nil {
 		return cost, err
 	}
 	defer func() { err = errors.Join(err, f.close()) }()
-	pins := filepath.Join(f.states, "bpf")
+	pins := filepath.Join(f.writer.command.Dir, "bpf")
 	unmount, err := mountBPFFS(pins)
 	if err != nil {
 		return cost, err
@@ -99,7 +99,7 @@ func (b *bench) joinCounts(clients uint32) (cost countsJoin, err error) {
 	first, joiner := maps[0], maps[1]
 	args := func(name string, m clientMap) AgentArgs {
 		return AgentArgs{Node: name, Target: m.pin, Join: f.address, Fields: "value[0:8]: count",
-			ScanInterval: node.DefaultConfig().ScanInterval, Exchanges: true}.installed(f.states)
+			ScanInterval: node.DefaultConfig().ScanInterval, Exchanges: true}
 	}
 
 	if err := first.fill(); err != nil {
