@@ -55,34 +55,39 @@ func (f *feed) close() {
 
 // rows returns the objects of an answer that has one a line.
 func rows[T any](ctx context.Context, c Client, path string) iter.Seq2[Answer[T], error] {
-	return each[T](ctx, c, path, rowStall, (*feed).next)
+	return each(ctx, c, path, rowStall, decoding[T]((*feed).next))
 }
 
 // events returns the data of all server-sent events of that name. The end of the stream is
 // an error.
 func events[T any](ctx context.Context, c Client, path, name string) iter.Seq2[Answer[T], error] {
-	return each[T](ctx, c, path, eventStall, func(f *feed) ([]byte, error) { return f.event(name) })
+	return each(ctx, c, path, eventStall, decoding[T](func(f *feed) ([]byte, error) { return f.event(name) }))
+}
+
+// decoding returns a function that decodes the JSON that next finds in a feed.
+func decoding[T any](next func(*feed) ([]byte, error)) func(*feed) (Answer[T], error) {
+	return func(f *feed) (Answer[T], error) {
+		text, err := next(f)
+		if err != nil {
+			return Answer[T]{}, err
+		}
+		return answerOf[T](f.reply, text)
+	}
 }
 
 // each returns what next finds in a feed, until io.EOF.
-func each[T any](ctx context.Context, c Client, path string, stall time.Duration, next func(*feed) ([]byte, error)) iter.Seq2[Answer[T], error] {
-	return func(yield func(Answer[T], error) bool) {
+func each[T any](ctx context.Context, c Client, path string, stall time.Duration, next func(*feed) (T, error)) iter.Seq2[T, error] {
+	return func(yield func(T, error) bool) {
+		var found T
 		f, err := c.follow(ctx, path, stall)
 		if err != nil {
-			yield(Answer[T]{}, err)
+			yield(found, err)
 			return
 		}
 		defer f.close()
 		for err == nil {
-			var a Answer[T]
-			var text []byte
-			if text, err = next(f); errors.Is(err, io.EOF) {
-				return
-			}
-			if err == nil {
-				a, err = answerOf[T](f.reply, text)
-			}
-			if !yield(a, err) {
+			found, err = next(f)
+			if errors.Is(err, io.EOF) || !yield(found, err) {
 				return
 			}
 		}
