@@ -1,6 +1,6 @@
 package mapgossip
 
-import "github.com/mapgossip/mapgossip/internal/config"
+import "github.com/mapgossip/mapgossip/internal/agent/config"
 
 // LoadConfig reads a configuration file as "mapgossip agent --config" does, with the same error
 // messages. It ignores the MAPGOSSIP_* environment variables. The defaults are the agent's, except

@@ -13,8 +13,8 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/mapgossip/mapgossip/internal/access"
-	"github.com/mapgossip/mapgossip/internal/sockowner"
+	"github.com/mapgossip/mapgossip/internal/operator/access"
+	"github.com/mapgossip/mapgossip/internal/sys/sockowner"
 )
 
 // clientHost is the host that the client names in its requests.

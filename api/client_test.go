@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/api/fake"
-	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/internal/operator/finding"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/node/status"
 )

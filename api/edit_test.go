@@ -12,7 +12,7 @@ import (
 	"testing/iotest"
 
 	"github.com/mapgossip/mapgossip/api/fake"
-	"github.com/mapgossip/mapgossip/internal/edit"
+	"github.com/mapgossip/mapgossip/internal/operator/edit"
 	"github.com/mapgossip/mapgossip/node"
 )
 

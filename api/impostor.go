@@ -9,8 +9,8 @@ import (
 	"slices"
 	"syscall"
 
-	"github.com/mapgossip/mapgossip/internal/access"
-	"github.com/mapgossip/mapgossip/internal/sockowner"
+	"github.com/mapgossip/mapgossip/internal/operator/access"
+	"github.com/mapgossip/mapgossip/internal/sys/sockowner"
 	"github.com/mapgossip/mapgossip/node"
 )
 

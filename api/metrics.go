@@ -10,8 +10,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
-	"github.com/mapgossip/mapgossip/internal/metrics"
-	"github.com/mapgossip/mapgossip/internal/stall"
+	"github.com/mapgossip/mapgossip/internal/operator/metrics"
+	"github.com/mapgossip/mapgossip/internal/sched/stall"
 )
 
 const maxScrapes = 4 // at once, for each value of the parameter members

@@ -4,7 +4,7 @@ import (
 	_ "embed"
 	"net/http"
 
-	"github.com/mapgossip/mapgossip/internal/access"
+	"github.com/mapgossip/mapgossip/internal/operator/access"
 )
 
 // openAPI is written by 'go -C test/openapi test -update'. That module has its own go.mod, so that

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/mapgossip/mapgossip/api/fake"
-	"github.com/mapgossip/mapgossip/internal/access"
+	"github.com/mapgossip/mapgossip/internal/operator/access"
 )
 
 // The module test/openapi also compares the types, and checks answers against the file.

@@ -13,12 +13,12 @@ import (
 	"github.com/chromedp/chromedp"
 
 	"github.com/mapgossip/mapgossip/api/fake"
-	"github.com/mapgossip/mapgossip/gossip/simnet"
-	"github.com/mapgossip/mapgossip/internal/access"
+	"github.com/mapgossip/mapgossip/internal/operator/access"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	kernel "github.com/mapgossip/mapgossip/mapwatch/fake"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/test/simnet"
 )
 
 // flowsNode runs a real Node, lb-1, whose map flows has that many entries. Entry i has the address

@@ -8,7 +8,7 @@ import (
 	"net/textproto"
 	"time"
 
-	"github.com/mapgossip/mapgossip/internal/fanout"
+	"github.com/mapgossip/mapgossip/internal/sched/fanout"
 )
 
 // A request that queries every member takes as long as the cluster is large. So its time limit

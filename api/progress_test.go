@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/api/fake"
-	"github.com/mapgossip/mapgossip/internal/fanout"
+	"github.com/mapgossip/mapgossip/internal/sched/fanout"
 	"github.com/mapgossip/mapgossip/node"
 )
 

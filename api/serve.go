@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/mapgossip/mapgossip/internal/access"
+	"github.com/mapgossip/mapgossip/internal/operator/access"
 	"github.com/mapgossip/mapgossip/node"
 )
 

@@ -14,7 +14,7 @@ import (
 	"testing"
 
 	"github.com/mapgossip/mapgossip/api/fake"
-	"github.com/mapgossip/mapgossip/internal/access"
+	"github.com/mapgossip/mapgossip/internal/operator/access"
 	"github.com/mapgossip/mapgossip/node"
 )
 

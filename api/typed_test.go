@@ -21,8 +21,8 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/api/fake"
-	"github.com/mapgossip/mapgossip/internal/edit"
-	"github.com/mapgossip/mapgossip/internal/inspect"
+	"github.com/mapgossip/mapgossip/internal/operator/edit"
+	"github.com/mapgossip/mapgossip/internal/operator/inspect"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node"

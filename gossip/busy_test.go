@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/internal/antientropy"
-	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/test/need"
+	"github.com/mapgossip/mapgossip/test/simnet"
 )
 
 // unsynced is for members that compare no digests unless something asks for it.

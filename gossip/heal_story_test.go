@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
-	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/test/need"
+	"github.com/mapgossip/mapgossip/test/simnet"
 )
 
 const addrD = "10.0.0.4:7946"

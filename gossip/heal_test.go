@@ -13,10 +13,10 @@ import (
 
 	"github.com/hashicorp/memberlist"
 	"github.com/mapgossip/mapgossip/gossip/internal/worker"
-	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/raceproc"
 	testseed "github.com/mapgossip/mapgossip/test/seed"
+	"github.com/mapgossip/mapgossip/test/simnet"
 )
 
 // healBound is how soon after the network is whole again everybody knows

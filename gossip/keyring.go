@@ -13,7 +13,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/gossip/internal/swim"
 	"github.com/mapgossip/mapgossip/gossip/wire"
-	"github.com/mapgossip/mapgossip/internal/stall"
+	"github.com/mapgossip/mapgossip/internal/sched/stall"
 )
 
 // Other members cannot install a key where maxInstalled are: each may be tried on each

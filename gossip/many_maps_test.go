@@ -9,7 +9,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/gossip/internal/antientropy"
 	"github.com/mapgossip/mapgossip/gossip/internal/rumor"
-	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/test/simnet"
 )
 
 // The number of store reads during a join grows linearly with the number of maps, not

@@ -11,8 +11,8 @@ import (
 
 	"github.com/hashicorp/memberlist"
 	"github.com/mapgossip/mapgossip/gossip/internal/antientropy"
-	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/test/simnet"
 )
 
 // thin is a slow link, which needs about a second to transfer fillEntries entries.

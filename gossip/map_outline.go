@@ -5,7 +5,7 @@ import (
 	"sync"
 
 	"github.com/mapgossip/mapgossip/gossip/wire"
-	"github.com/mapgossip/mapgossip/internal/outline"
+	"github.com/mapgossip/mapgossip/internal/field/outline"
 )
 
 // An outline is the field layout of a map's key and value (package outline). Maps of equal type and

@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/memberlist"
 	"github.com/mapgossip/mapgossip/gossip/internal/swim"
 	"github.com/mapgossip/mapgossip/gossip/internal/worker"
-	"github.com/mapgossip/mapgossip/internal/random"
+	"github.com/mapgossip/mapgossip/internal/sched/random"
 )
 
 const (

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
-	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/test/need"
+	"github.com/mapgossip/mapgossip/test/simnet"
 )
 
 var wide = Map{Name: "wide", Type: "hash", KeyBytes: 16, ValueBytes: 64}

@@ -5,7 +5,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/gossip/internal/swim"
 	"github.com/mapgossip/mapgossip/gossip/wire"
-	"github.com/mapgossip/mapgossip/internal/throttle"
+	"github.com/mapgossip/mapgossip/internal/sched/throttle"
 )
 
 // memberlist passes each packet through two goroutines and a queue before it delivers the payload.

@@ -11,8 +11,8 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip/internal/rpc"
 	"github.com/mapgossip/mapgossip/gossip/wire"
-	"github.com/mapgossip/mapgossip/internal/survey"
-	"github.com/mapgossip/mapgossip/internal/throttle"
+	"github.com/mapgossip/mapgossip/internal/advisor/survey"
+	"github.com/mapgossip/mapgossip/internal/sched/throttle"
 	"github.com/mapgossip/mapgossip/test/need"
 )
 

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/transport"
-	"github.com/mapgossip/mapgossip/internal/phrase"
+	"github.com/mapgossip/mapgossip/internal/text/phrase"
 )
 
 // resolver resolves the names of the seeds, and finds out which of the known join addresses belong

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/mapwatch/conformance"
+	"github.com/mapgossip/mapgossip/test/conformance"
 	"github.com/mapgossip/mapgossip/test/need"
 )
 

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/mapwatch/conformance"
+	"github.com/mapgossip/mapgossip/test/conformance"
 )
 
 // TestHostConformanceByHooks is compiled only for guests, which allow

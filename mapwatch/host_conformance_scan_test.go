@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/mapwatch/conformance"
+	"github.com/mapgossip/mapgossip/test/conformance"
 	"github.com/mapgossip/mapgossip/test/need"
 )
 

@@ -16,7 +16,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/mapgossip/mapgossip/internal/privilege"
+	"github.com/mapgossip/mapgossip/internal/sys/privilege"
 	"github.com/mapgossip/mapgossip/mapwatch/internal/sys"
 )
 

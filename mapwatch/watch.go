@@ -9,7 +9,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/mapgossip/mapgossip/internal/parsecache"
+	"github.com/mapgossip/mapgossip/internal/sys/parsecache"
 	"github.com/mapgossip/mapgossip/mapwatch/internal/capture"
 )
 

@@ -9,8 +9,8 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/advisor"
 	"github.com/mapgossip/mapgossip/internal/advisor/audit"
-	"github.com/mapgossip/mapgossip/internal/finding"
-	"github.com/mapgossip/mapgossip/internal/loop"
+	"github.com/mapgossip/mapgossip/internal/operator/finding"
+	"github.com/mapgossip/mapgossip/internal/sched/loop"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/node/status"

@@ -9,12 +9,12 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
-	"github.com/mapgossip/mapgossip/internal/clock"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/option"
-	"github.com/mapgossip/mapgossip/internal/phrase"
-	"github.com/mapgossip/mapgossip/internal/private"
+	"github.com/mapgossip/mapgossip/internal/text/phrase"
+	"github.com/mapgossip/mapgossip/internal/text/private"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/internal/clock"
 	"github.com/mapgossip/mapgossip/node/internal/detect"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )

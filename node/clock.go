@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip"
-	"github.com/mapgossip/mapgossip/internal/clock"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/internal/clock"
 )
 
 // clocks has the two clocks of this host. Events are timed by the boot clock, and versions by the wall clock.

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
-	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/nodetest"
+	"github.com/mapgossip/mapgossip/test/simnet"
 )
 
 // TestClockAheadAtStart checks that a host works normally if it starts with a clock far ahead, which is corrected some seconds

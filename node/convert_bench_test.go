@@ -17,7 +17,7 @@ import (
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/btf"
 
-	"github.com/mapgossip/mapgossip/internal/garbage"
+	"github.com/mapgossip/mapgossip/internal/agent/garbage"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/test/need"
 )

@@ -12,12 +12,12 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
-	"github.com/mapgossip/mapgossip/internal/convert"
 	"github.com/mapgossip/mapgossip/internal/disk"
-	"github.com/mapgossip/mapgossip/internal/inspect"
-	"github.com/mapgossip/mapgossip/internal/loop"
+	"github.com/mapgossip/mapgossip/internal/field/convert"
+	"github.com/mapgossip/mapgossip/internal/operator/inspect"
+	"github.com/mapgossip/mapgossip/internal/reconcile"
+	"github.com/mapgossip/mapgossip/internal/sched/loop"
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
 // Entries that cannot be converted go into a dump in the state directory. Their formerMap stays in

@@ -7,10 +7,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/mapgossip/mapgossip/internal/convert"
-	"github.com/mapgossip/mapgossip/internal/phrase"
-	"github.com/mapgossip/mapgossip/internal/private"
-	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/internal/field/convert"
+	"github.com/mapgossip/mapgossip/internal/field/schema"
+	"github.com/mapgossip/mapgossip/internal/text/phrase"
+	"github.com/mapgossip/mapgossip/internal/text/private"
 	"github.com/mapgossip/mapgossip/node/status"
 )
 

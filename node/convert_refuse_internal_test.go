@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/mapgossip/mapgossip/internal/private"
+	"github.com/mapgossip/mapgossip/internal/text/private"
 )
 
 // Release 0.8.0 has saved a refusal as one sentence, with the key and the value.

@@ -2,8 +2,8 @@ package node
 
 import (
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/reconcile"
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
 // An entry means the same in hash maps, LRU maps and arrays, but a missing entry does not. This file

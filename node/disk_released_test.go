@@ -15,7 +15,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
@@ -23,6 +22,7 @@ import (
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/state"
 	"github.com/mapgossip/mapgossip/test/nodetest"
+	"github.com/mapgossip/mapgossip/test/simnet"
 )
 
 // releasedStates holds a state directory for each way in which a released agent leaves one. The directories differ in the commits

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/mapgossip/mapgossip/gossip"
-	"github.com/mapgossip/mapgossip/internal/phrase"
+	"github.com/mapgossip/mapgossip/internal/text/phrase"
 )
 
 // MemberKeys is what one member answered about the keys that members encrypt with. The JSON

@@ -7,8 +7,8 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
+	"github.com/mapgossip/mapgossip/internal/reconcile"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
-	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
 // overlapLimit keeps one iteration from blocking the event loop for long. In a map without options,

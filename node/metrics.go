@@ -6,8 +6,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/mapgossip/mapgossip/internal/metrics"
-	"github.com/mapgossip/mapgossip/node/reconcile"
+	"github.com/mapgossip/mapgossip/internal/operator/metrics"
+	"github.com/mapgossip/mapgossip/internal/reconcile"
 )
 
 // observeTimeout is how long the Node's goroutine may take to answer a scrape. Prometheus

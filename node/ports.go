@@ -5,11 +5,11 @@ import (
 	"slices"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/field/schema"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
-	"github.com/mapgossip/mapgossip/internal/ports"
-	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/internal/hostmap/ports"
+	"github.com/mapgossip/mapgossip/internal/reconcile"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
-	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
 // portsFeature keeps programs from allocating the ports that replicated connections use. It

@@ -3,7 +3,7 @@ package node
 import (
 	"maps"
 
-	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/internal/operator/finding"
 	"github.com/mapgossip/mapgossip/node/status"
 )
 

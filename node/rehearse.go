@@ -10,11 +10,11 @@ import (
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/advisor/audit"
 	"github.com/mapgossip/mapgossip/internal/advisor/rehearsal"
-	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
-	"github.com/mapgossip/mapgossip/internal/inspect"
+	"github.com/mapgossip/mapgossip/internal/operator/finding"
+	"github.com/mapgossip/mapgossip/internal/operator/inspect"
+	"github.com/mapgossip/mapgossip/internal/reconcile"
 	"github.com/mapgossip/mapgossip/node/internal/lifetime"
-	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
 // Rehearse says what would happen if another member's host died now. Without a name, it answers for

@@ -10,7 +10,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/option"
-	"github.com/mapgossip/mapgossip/internal/parsecache"
+	"github.com/mapgossip/mapgossip/internal/sys/parsecache"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/node/internal/lifetime"
 )

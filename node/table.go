@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/sched/loop"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 

@@ -3,7 +3,7 @@ package fake
 import (
 	"slices"
 
-	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/internal/operator/finding"
 	"github.com/mapgossip/mapgossip/node/status"
 )
 

@@ -13,7 +13,7 @@ export function some(names) {
 // named lists all names in a small cluster, and the first few in a large cluster.
 export const named = (names, members) => isLarge(members) ? some(names) : names.join(', ');
 
-// likeness mirrors Likeness of internal/finding.
+// likeness mirrors Likeness of internal/operator/finding.
 const likeness = m => JSON.stringify([m.self, m.state, m.absent, m.why_not.length, m.differ, m.lacks, m.other_layouts, m.alone, m.without, m.unbacked, m.unproven,
   m.missing?.map(lost => [lost.map, lost.waiting > 0, lost.evicted > 0, lost.unresolved > 0])]);
 

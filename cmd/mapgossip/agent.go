@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/mapgossip/mapgossip/internal/agent"
-	"github.com/mapgossip/mapgossip/internal/config"
+	"github.com/mapgossip/mapgossip/internal/agent/config"
 )
 
 func agentCommand() command {

@@ -10,9 +10,9 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/mapgossip/mapgossip/internal/config"
-	"github.com/mapgossip/mapgossip/internal/phrase"
-	"github.com/mapgossip/mapgossip/internal/stall"
+	"github.com/mapgossip/mapgossip/internal/agent/config"
+	"github.com/mapgossip/mapgossip/internal/sched/stall"
+	"github.com/mapgossip/mapgossip/internal/text/phrase"
 )
 
 // command is one word after "mapgossip". NAME.go defines the command, and help/NAME.txt is its page.

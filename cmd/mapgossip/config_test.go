@@ -10,7 +10,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/api/fake"
-	"github.com/mapgossip/mapgossip/internal/config"
+	"github.com/mapgossip/mapgossip/internal/agent/config"
 )
 
 // agentFlags returns the flags that /v1/config reports.

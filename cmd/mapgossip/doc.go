@@ -6,7 +6,7 @@
 //
 // The package turns signals into the end of a context, errors into exit codes, and answers into
 // tables. It decides nothing about replication. Start in commands.go, which lists the commands.
-// Each command is in the file of its name, with its flags; the agent's flags are in internal/config.
+// Each command is in the file of its name, with its flags; the agent's flags are in internal/agent/config.
 //
 // # Exit codes
 //

@@ -5,7 +5,7 @@ import (
 	"os"
 
 	"github.com/mapgossip/mapgossip/internal/agent"
-	"github.com/mapgossip/mapgossip/internal/config"
+	"github.com/mapgossip/mapgossip/internal/agent/config"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 )

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/mapgossip/mapgossip/internal/config"
+	"github.com/mapgossip/mapgossip/internal/agent/config"
 )
 
 func keygenCommand() command {

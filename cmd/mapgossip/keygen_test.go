@@ -4,7 +4,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/mapgossip/mapgossip/internal/config"
+	"github.com/mapgossip/mapgossip/internal/agent/config"
 )
 
 func TestKeygenMakesItsFilePrivate(t *testing.T) {

@@ -11,10 +11,10 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/mapgossip/mapgossip/internal/config"
-	"github.com/mapgossip/mapgossip/internal/edit"
-	"github.com/mapgossip/mapgossip/internal/keytext"
-	"github.com/mapgossip/mapgossip/internal/textfile"
+	"github.com/mapgossip/mapgossip/internal/agent/config"
+	"github.com/mapgossip/mapgossip/internal/operator/edit"
+	"github.com/mapgossip/mapgossip/internal/option/keytext"
+	"github.com/mapgossip/mapgossip/internal/text/textfile"
 	"github.com/mapgossip/mapgossip/node"
 )
 

@@ -4,9 +4,9 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/mapgossip/mapgossip/internal/config"
+	"github.com/mapgossip/mapgossip/internal/agent/config"
 	"github.com/mapgossip/mapgossip/internal/option"
-	"github.com/mapgossip/mapgossip/node/profile"
+	"github.com/mapgossip/mapgossip/internal/option/profile"
 )
 
 func profilesCommand() command {

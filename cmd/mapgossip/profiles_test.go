@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/mapgossip/mapgossip/node/profile"
+	"github.com/mapgossip/mapgossip/internal/option/profile"
 )
 
 // TestProfiles: profiles lists all, one a line, and prints the file of one.

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/mapgossip/mapgossip/api/fake"
-	"github.com/mapgossip/mapgossip/internal/edit"
+	"github.com/mapgossip/mapgossip/internal/operator/edit"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node"
 )

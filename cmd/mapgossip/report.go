@@ -18,8 +18,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/mapgossip/mapgossip/internal/config"
-	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/internal/agent/config"
+	"github.com/mapgossip/mapgossip/internal/operator/finding"
 )
 
 func reportCommand() command {

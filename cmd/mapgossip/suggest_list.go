@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/advisor"
-	"github.com/mapgossip/mapgossip/internal/config"
-	"github.com/mapgossip/mapgossip/internal/host"
-	"github.com/mapgossip/mapgossip/internal/phrase"
+	"github.com/mapgossip/mapgossip/internal/agent/config"
+	"github.com/mapgossip/mapgossip/internal/field/host"
+	"github.com/mapgossip/mapgossip/internal/text/phrase"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 

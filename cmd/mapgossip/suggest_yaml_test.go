@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/advisor"
-	"github.com/mapgossip/mapgossip/internal/config"
-	"github.com/mapgossip/mapgossip/internal/host/hosttest"
+	"github.com/mapgossip/mapgossip/internal/agent/config"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/test/hosttest"
 )
 
 // TestSuggestPaths: the agent reads back the paths and names that suggest prints.

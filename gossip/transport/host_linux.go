@@ -10,7 +10,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/mapgossip/mapgossip/internal/netif"
+	"github.com/mapgossip/mapgossip/internal/sys/netif"
 )
 
 // neighbourhood is the addresses of this host. It reads them again only if the kernel says that

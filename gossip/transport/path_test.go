@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mapgossip/mapgossip/internal/random"
+	"github.com/mapgossip/mapgossip/internal/sched/random"
 )
 
 func open(t *testing.T, addr string) *Transport {

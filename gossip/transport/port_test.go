@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mapgossip/mapgossip/internal/random"
+	"github.com/mapgossip/mapgossip/internal/sched/random"
 )
 
 // TestSuspend: a suspended transport neither sends nor dials. A connection to its required address

@@ -6,13 +6,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mapgossip/mapgossip/internal/host/hosttest"
+	"github.com/mapgossip/mapgossip/internal/field/schema"
 	"github.com/mapgossip/mapgossip/internal/option"
-	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
+	"github.com/mapgossip/mapgossip/test/hosttest"
 )
 
 // proposeAfter samples maps once a second, beginning at the uptime start, and returns the proposals

@@ -8,11 +8,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mapgossip/mapgossip/internal/host/hosttest"
-	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/internal/field/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	"github.com/mapgossip/mapgossip/test/hosttest"
 )
 
 // TestSuggestQuiet checks that the code of the programs decides the proposal for a map that is

@@ -4,8 +4,8 @@ import (
 	"slices"
 
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
+	"github.com/mapgossip/mapgossip/internal/field/schema"
 	"github.com/mapgossip/mapgossip/internal/option"
-	"github.com/mapgossip/mapgossip/internal/schema"
 )
 
 // The earlier passes propose a field only with good evidence from the samples. An agent holds a map

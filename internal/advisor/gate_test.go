@@ -6,10 +6,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mapgossip/mapgossip/internal/host/hosttest"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	"github.com/mapgossip/mapgossip/test/hosttest"
 )
 
 func TestGates(t *testing.T) {

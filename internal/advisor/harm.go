@@ -4,8 +4,8 @@ import (
 	"slices"
 
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
+	"github.com/mapgossip/mapgossip/internal/field/schema"
 	"github.com/mapgossip/mapgossip/internal/option"
-	"github.com/mapgossip/mapgossip/internal/schema"
 )
 
 // A wrong proposal may cost the failover, but must not harm the host that carries the traffic. The

@@ -5,10 +5,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/mapgossip/mapgossip/internal/host/hosttest"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	"github.com/mapgossip/mapgossip/test/hosttest"
 )
 
 func TestSummarize(t *testing.T) {

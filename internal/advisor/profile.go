@@ -5,10 +5,10 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/mapgossip/mapgossip/internal/field/schema"
 	"github.com/mapgossip/mapgossip/internal/option"
-	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/internal/option/profile"
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/node/profile"
 )
 
 // ProposeProfiles revises proposals for the maps of programs that have a profile. A map with

@@ -9,7 +9,7 @@ import (
 
 	"kernel.org/pub/linux/libs/security/libcap/cap"
 
-	"github.com/mapgossip/mapgossip/internal/config"
+	"github.com/mapgossip/mapgossip/internal/agent/config"
 	"github.com/mapgossip/mapgossip/node"
 )
 

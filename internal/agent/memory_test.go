@@ -6,9 +6,9 @@ import (
 	"testing"
 	"testing/fstest"
 
-	"github.com/mapgossip/mapgossip/internal/finding"
-	"github.com/mapgossip/mapgossip/internal/schema"
-	"github.com/mapgossip/mapgossip/internal/sizing"
+	"github.com/mapgossip/mapgossip/internal/agent/sizing"
+	"github.com/mapgossip/mapgossip/internal/field/schema"
+	"github.com/mapgossip/mapgossip/internal/operator/finding"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/node/status"

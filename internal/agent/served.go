@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/internal/operator/finding"
 	"github.com/mapgossip/mapgossip/node"
 )
 

@@ -3,7 +3,7 @@ package agent
 import (
 	"fmt"
 
-	"github.com/mapgossip/mapgossip/internal/config"
+	"github.com/mapgossip/mapgossip/internal/agent/config"
 	"github.com/mapgossip/mapgossip/internal/disk"
 )
 

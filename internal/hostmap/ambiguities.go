@@ -1,6 +1,6 @@
 package hostmap
 
-import "github.com/mapgossip/mapgossip/internal/schema"
+import "github.com/mapgossip/mapgossip/internal/field/schema"
 
 // Ambiguities returns a warning for each kind of write that the agent cannot tell from something else
 // in this map, and therefore does not replicate. byScan says that the map has no hooks.

@@ -1,9 +1,9 @@
 package hostmap
 
 import (
-	"github.com/mapgossip/mapgossip/internal/ports"
+	"github.com/mapgossip/mapgossip/internal/hostmap/ports"
+	"github.com/mapgossip/mapgossip/internal/reconcile"
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
 // ContentsOf returns what the kernel holds for each key, reading the keys in one batch. Where the

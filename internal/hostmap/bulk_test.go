@@ -5,9 +5,9 @@ import (
 	"testing"
 
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/reconcile"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
-	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
 // bulkKernel is a fake kernel whose maps implement mapwatch.BulkReader.

@@ -4,8 +4,8 @@ import (
 	"context"
 	"slices"
 
-	"github.com/mapgossip/mapgossip/internal/diff"
-	"github.com/mapgossip/mapgossip/internal/scan"
+	"github.com/mapgossip/mapgossip/internal/hostmap/diff"
+	"github.com/mapgossip/mapgossip/internal/hostmap/scan"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 

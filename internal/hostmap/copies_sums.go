@@ -5,7 +5,7 @@ import (
 	"context"
 	"iter"
 
-	"github.com/mapgossip/mapgossip/node/reconcile"
+	"github.com/mapgossip/mapgossip/internal/reconcile"
 )
 
 // sumsCopies reports whether reads give each copy of a key the sum of all copies' local fields. The

@@ -1,7 +1,7 @@
 package hostmap
 
 import (
-	"github.com/mapgossip/mapgossip/internal/scan"
+	"github.com/mapgossip/mapgossip/internal/hostmap/scan"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 

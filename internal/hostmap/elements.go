@@ -3,7 +3,7 @@ package hostmap
 import (
 	"context"
 
-	"github.com/mapgossip/mapgossip/internal/scan"
+	"github.com/mapgossip/mapgossip/internal/hostmap/scan"
 )
 
 // Elements reads all elements of a Map, in shared form. It is not safe for concurrent use.

@@ -3,7 +3,7 @@ package hostmap
 import (
 	"slices"
 
-	"github.com/mapgossip/mapgossip/internal/diff"
+	"github.com/mapgossip/mapgossip/internal/hostmap/diff"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 

@@ -4,8 +4,8 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/mapgossip/mapgossip/internal/field/schema"
 	"github.com/mapgossip/mapgossip/internal/option"
-	"github.com/mapgossip/mapgossip/internal/schema"
 )
 
 // An entry can refer to a row of a lookup table, such as a backend server. If this host lacks the

@@ -6,10 +6,10 @@ import (
 	"errors"
 
 	"github.com/mapgossip/mapgossip/crdt"
-	"github.com/mapgossip/mapgossip/internal/scan"
-	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/internal/field/schema"
+	"github.com/mapgossip/mapgossip/internal/hostmap/scan"
+	"github.com/mapgossip/mapgossip/internal/reconcile"
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
 // Move repairs the elements of m after an interface or a row of a lookup table has got a new number

@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/reconcile"
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
 // In a per-CPU map, each CPU of the host has a value of its own for a key. The store, the disk and

@@ -3,7 +3,7 @@ package hostmap
 import (
 	"fmt"
 
-	"github.com/mapgossip/mapgossip/internal/phrase"
+	"github.com/mapgossip/mapgossip/internal/text/phrase"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 

@@ -10,14 +10,14 @@ import (
 	"strings"
 	"time"
 
-	"github.com/mapgossip/mapgossip/internal/host"
+	"github.com/mapgossip/mapgossip/internal/field/host"
+	"github.com/mapgossip/mapgossip/internal/field/schema"
+	"github.com/mapgossip/mapgossip/internal/hostmap/ports"
+	"github.com/mapgossip/mapgossip/internal/hostmap/scan"
 	"github.com/mapgossip/mapgossip/internal/option"
-	"github.com/mapgossip/mapgossip/internal/ports"
-	"github.com/mapgossip/mapgossip/internal/scan"
-	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/internal/reconcile"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
-	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
 // Translated converts between the host form and the shared form of a kernel map that has fields (MapOptions.Fields), a Subset, or

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/internal/field/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 

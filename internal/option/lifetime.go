@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/mapgossip/mapgossip/internal/schema"
-	"github.com/mapgossip/mapgossip/node/reconcile"
+	"github.com/mapgossip/mapgossip/internal/field/schema"
+	"github.com/mapgossip/mapgossip/internal/reconcile"
 )
 
 // Four options decide when an idle element is deleted: IdleTimeout, Refresh, Expire and Timer. This

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/internal/field/schema"
 )
 
 // Parsed is a MapConfig whose text options have been parsed. Code should read the typed fields; the

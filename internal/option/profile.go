@@ -8,9 +8,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/internal/field/schema"
+	"github.com/mapgossip/mapgossip/internal/option/profile"
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/node/profile"
 )
 
 // Known returns the profile's description of a map, which it looks up by the map's configured name and then by the last element

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/mapgossip/mapgossip/internal/textfile"
-	"github.com/mapgossip/mapgossip/node/profile"
+	"github.com/mapgossip/mapgossip/internal/option/profile"
+	"github.com/mapgossip/mapgossip/internal/text/textfile"
 )
 
 const maxProfileBytes = 1 << 18

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mapgossip/mapgossip/internal/schema"
-	"github.com/mapgossip/mapgossip/node/profile"
+	"github.com/mapgossip/mapgossip/internal/field/schema"
+	"github.com/mapgossip/mapgossip/internal/option/profile"
 )
 
 // manualProfile returns the example profile from docs/authors.md.

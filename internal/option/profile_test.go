@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/mapgossip/mapgossip/internal/schema"
-	"github.com/mapgossip/mapgossip/node/profile"
+	"github.com/mapgossip/mapgossip/internal/field/schema"
+	"github.com/mapgossip/mapgossip/internal/option/profile"
 )
 
 // Each option of each built-in profile must exist, take effect, and not conflict with the others.

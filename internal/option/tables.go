@@ -4,7 +4,7 @@ import (
 	"path"
 	"slices"
 
-	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/internal/field/schema"
 )
 
 // Tables returns the targets of all lookup tables that number fields use. For a pattern with a

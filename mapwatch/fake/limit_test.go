@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/mapwatch/conformance"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	"github.com/mapgossip/mapgossip/test/conformance"
 	"github.com/mapgossip/mapgossip/test/need"
 )
 

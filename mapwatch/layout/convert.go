@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/mapgossip/mapgossip/internal/phrase"
+	"github.com/mapgossip/mapgossip/internal/text/phrase"
 )
 
 // Conversion is a key or value of another version of its type, read by the names of its members.

@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/mapgossip/mapgossip/internal/phrase"
+	"github.com/mapgossip/mapgossip/internal/text/phrase"
 )
 
 // A declaration says how people type a member, where BTF does not. It replaces the name of the

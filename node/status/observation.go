@@ -3,7 +3,7 @@ package status
 import (
 	"time"
 
-	"github.com/mapgossip/mapgossip/node/reconcile"
+	"github.com/mapgossip/mapgossip/internal/reconcile"
 )
 
 // Observation is the snapshot of a member's status from which one scrape derives its metrics.

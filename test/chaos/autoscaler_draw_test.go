@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/test/simnet"
 )
 
 // autoscalerDraw draws a story with a pool: the first hosts get the data, and some episodes of

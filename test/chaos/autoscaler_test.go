@@ -24,11 +24,11 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
-	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/state/fakefs"
+	"github.com/mapgossip/mapgossip/test/simnet"
 )
 
 // What a new host has of its predecessor in the slot. A new name comes with an empty disk.

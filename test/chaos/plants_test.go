@@ -19,7 +19,7 @@ var chaosPlants = []chaosPlant{
 	},
 	{
 		name:  "an echo is stamped again",
-		file:  "../../node/reconcile/decide.go",
+		file:  "../../internal/reconcile/decide.go",
 		old:   "case k.holds == holdsOlder, k.cause == byKernel",
 		new:   "case k.holds == holdsOlder:\n\t\treturn verdictStamp\n\tcase k.cause == byKernel",
 		story: "kernel-refuses-a-newer-entry.txt",
@@ -35,7 +35,7 @@ var chaosPlants = []chaosPlant{
 	},
 	{
 		name:  "what a map held at the start is stamped as new",
-		file:  "../../node/reconcile/scan.go",
+		file:  "../../internal/reconcile/scan.go",
 		old:   "m.Conns.importElement(key, kernel)",
 		new:   "m.Stamps.SetImportTime(m.Stamps.clock.Stamp(1e9*946684800+now, crdt.Timestamp{})); m.Conns.importElement(key, kernel)",
 		story: "restart-without-state.txt",
@@ -43,7 +43,7 @@ var chaosPlants = []chaosPlant{
 	},
 	{
 		name:  "a local write is not stamped above what it overwrote",
-		file:  "../../node/reconcile/record.go",
+		file:  "../../internal/reconcile/record.go",
 		old:   "captured >= since {\n\t\tafter = cur.Time",
 		new:   "captured >= since {\n\t\t_ = cur",
 		story: "writes-replace-an-entry-from-the-future.txt",
@@ -67,7 +67,7 @@ var chaosPlants = []chaosPlant{
 	},
 	{
 		name:  "a scan overlooks what is missing",
-		file:  "../../node/reconcile/scan.go",
+		file:  "../../internal/reconcile/scan.go",
 		old:   "return r.active() < began",
 		new:   "return false && r.active() < began",
 		story: "changes-that-only-scans-find.txt",
@@ -75,7 +75,7 @@ var chaosPlants = []chaosPlant{
 	},
 	{
 		name:  "a change scan overlooks a change in place",
-		file:  "../../internal/diff/reader.go",
+		file:  "../../internal/hostmap/diff/reader.go",
 		old:   "changed := hash != m.value",
 		new:   "changed := m.value == 0",
 		story: "changes-that-only-scans-find.txt",
@@ -83,7 +83,7 @@ var chaosPlants = []chaosPlant{
 	},
 	{
 		name:  "a change scan believes in a store that has changed",
-		file:  "../../node/reconcile/scan_changes.go",
+		file:  "../../internal/reconcile/scan_changes.go",
 		old:   "r.touched.add(slot)",
 		new:   "",
 		story: "changes-that-only-scans-find.txt",
@@ -91,7 +91,7 @@ var chaosPlants = []chaosPlant{
 	},
 	{
 		name:  "a late record counts as one of a later write than an apply",
-		file:  "../../node/reconcile/record.go",
+		file:  "../../internal/reconcile/record.go",
 		old:   "ours.applyEnd < m.Unsettled.watermark {",
 		new:   "ours.applyEnd < c.Captured {",
 		story: "records-come-after-later-writes.txt",
@@ -99,7 +99,7 @@ var chaosPlants = []chaosPlant{
 	},
 	{
 		name:  "a late record counts as one of a later write than another one",
-		file:  "../../node/reconcile/record.go",
+		file:  "../../internal/reconcile/record.go",
 		old:   "return r.captured >= m.Unsettled.watermark && r.captured != 0",
 		new:   "return r.captured >= c.Captured && r.captured != 0",
 		story: "records-come-after-later-writes.txt",
@@ -107,7 +107,7 @@ var chaosPlants = []chaosPlant{
 	},
 	{
 		name:  "a look is believed before all records of before have come",
-		file:  "../../node/reconcile/unsettled.go",
+		file:  "../../internal/reconcile/unsettled.go",
 		old:   "s.watermark = watermark",
 		new:   "s.watermark, watermark = watermark, 1<<62",
 		story: "lookup-sees-a-write-before-its-record.txt",
@@ -115,7 +115,7 @@ var chaosPlants = []chaosPlant{
 	},
 	{
 		name:  "what judges a late record is forgotten after a quiet time",
-		file:  "../../node/reconcile/settle.go",
+		file:  "../../internal/reconcile/settle.go",
 		old:   "m.keys.forget(min(before, m.Unsettled.watermark))",
 		new:   "m.keys.forget(before)",
 		story: "record-later-than-its-key-is-remembered.txt",
@@ -123,7 +123,7 @@ var chaosPlants = []chaosPlant{
 	},
 	{
 		name:  "an element whose entry expired is deleted although it is in use",
-		file:  "../../node/reconcile/conn_use.go",
+		file:  "../../internal/reconcile/conn_use.go",
 		old:   "return u.keys.seen(slot) != u.shows(kernel) &&",
 		new:   "return false && u.keys.seen(slot) != u.shows(kernel) &&",
 		story: "forgotten-while-in-use.txt",
@@ -131,7 +131,7 @@ var chaosPlants = []chaosPlant{
 	},
 	{
 		name:  "a host that got a refresh takes it for a use of its own",
-		file:  "../../node/reconcile/conn_age.go",
+		file:  "../../internal/reconcile/conn_age.go",
 		old:   "if e.Deleted || r.active() >= at ||",
 		new:   "if e.Deleted || false && r.active() >= at ||",
 		story: "refresh-overtakes-a-scan.txt",
@@ -139,7 +139,7 @@ var chaosPlants = []chaosPlant{
 	},
 	{
 		name:  "the use of an element says nothing about those that it refers to",
-		file:  "../../node/reconcile/conn_links.go",
+		file:  "../../internal/reconcile/conn_links.go",
 		old:   "usedAt := now - max(int64(ageOf(by, wall)), 0)",
 		new:   "usedAt := int64(0)",
 		story: "forgotten-while-in-use.txt",
@@ -147,7 +147,7 @@ var chaosPlants = []chaosPlant{
 	},
 	{
 		name:  "the next run does not know where the kernel held something older",
-		file:  "../../node/reconcile/standing.go",
+		file:  "../../internal/reconcile/standing.go",
 		old:   "u != nil && u.older != nil {",
 		new:   "false && u.older != nil {",
 		story: "killed-before-the-older-content-was-replaced.txt",
@@ -171,7 +171,7 @@ var chaosPlants = []chaosPlant{
 	},
 	{
 		name:  "the owner takes a delete that was made without it",
-		file:  "../../node/reconcile/conn_links.go",
+		file:  "../../internal/reconcile/conn_links.go",
 		old:   "if from != \"\" && cs.Owners.endsByProxy(",
 		new:   "if false && cs.Owners.endsByProxy(",
 		story: "twin-owner-returns-to-an-idle-connection.txt",
@@ -179,7 +179,7 @@ var chaosPlants = []chaosPlant{
 	},
 	{
 		name:  "a restored element stays although nothing refers to it",
-		file:  "../../node/reconcile/conn_implied_expiry.go",
+		file:  "../../internal/reconcile/conn_implied_expiry.go",
 		old:   "r.keys.last(strandedAt, slot); at != 0 &&",
 		new:   "r.keys.last(strandedAt, slot); false &&",
 		story: "twin-incoming-host-refuses-a-delete.txt",

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
-	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/test/simnet"
 )
 
 // poolStory says how the hosts of an autoscaler find each other. All hosts of a pool have one --join.

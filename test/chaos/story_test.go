@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/test/simnet"
 )
 
 // chaosStory is what befalls a cluster: data, so that it can be printed, written

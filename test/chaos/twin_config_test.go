@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/advisor"
-	"github.com/mapgossip/mapgossip/internal/host"
-	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/internal/field/host"
+	"github.com/mapgossip/mapgossip/internal/field/schema"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 	"github.com/mapgossip/mapgossip/node"
 )

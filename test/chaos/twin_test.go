@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
-	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/test/simnet"
 )
 
 // In these stories, each host runs a twin (twin_program_test.go) with its cleanup, and the uptimes

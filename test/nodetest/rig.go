@@ -11,12 +11,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/mapgossip/mapgossip/gossip/simnet"
-	"github.com/mapgossip/mapgossip/internal/host/hosttest"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/test/hosttest"
 	testseed "github.com/mapgossip/mapgossip/test/seed"
+	"github.com/mapgossip/mapgossip/test/simnet"
 )
 
 // Addrs returns the addresses of the members with these indexes.

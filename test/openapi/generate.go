@@ -15,8 +15,8 @@ import (
 	"github.com/getkin/kin-openapi/openapi3gen"
 
 	"github.com/mapgossip/mapgossip/api"
-	"github.com/mapgossip/mapgossip/internal/access"
-	"github.com/mapgossip/mapgossip/internal/inspect"
+	"github.com/mapgossip/mapgossip/internal/operator/access"
+	"github.com/mapgossip/mapgossip/internal/operator/inspect"
 	"github.com/mapgossip/mapgossip/node/status"
 )
 

@@ -4,8 +4,8 @@ import (
 	"encoding/json"
 
 	"github.com/mapgossip/mapgossip/api"
-	"github.com/mapgossip/mapgossip/internal/inspect"
-	"github.com/mapgossip/mapgossip/internal/overview"
+	"github.com/mapgossip/mapgossip/internal/operator/inspect"
+	"github.com/mapgossip/mapgossip/internal/operator/overview"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/node/status"
 )

@@ -5,10 +5,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 	"github.com/mapgossip/mapgossip/test/raceproc"
+	"github.com/mapgossip/mapgossip/test/simnet"
 )
 
 // sized returns the size of a test: short by default, raced under the race detector, and all with MAPGOSSIP_EXHAUSTIVE=1.

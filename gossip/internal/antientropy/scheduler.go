@@ -12,7 +12,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/internal/rpc"
 	"github.com/mapgossip/mapgossip/gossip/internal/worker"
 	"github.com/mapgossip/mapgossip/gossip/wire"
-	"github.com/mapgossip/mapgossip/internal/random"
+	"github.com/mapgossip/mapgossip/internal/sched/random"
 	"golang.org/x/sync/semaphore"
 )
 

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/internal/worker"
-	"github.com/mapgossip/mapgossip/internal/random"
+	"github.com/mapgossip/mapgossip/internal/sched/random"
 )
 
 // Burst is how many repairs can start at once after a quiet time.

@@ -12,7 +12,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip/wire"
-	"github.com/mapgossip/mapgossip/internal/random"
+	"github.com/mapgossip/mapgossip/internal/sched/random"
 	"github.com/mapgossip/mapgossip/test/seed"
 )
 

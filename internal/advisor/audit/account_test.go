@@ -10,14 +10,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mapgossip/mapgossip/internal/finding"
-	"github.com/mapgossip/mapgossip/internal/host"
-	"github.com/mapgossip/mapgossip/internal/host/hosttest"
+	"github.com/mapgossip/mapgossip/internal/field/host"
+	"github.com/mapgossip/mapgossip/internal/operator/finding"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node/status"
+	"github.com/mapgossip/mapgossip/test/hosttest"
 )
 
 func words(numbers ...uint32) (b []byte) {

@@ -6,10 +6,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mapgossip/mapgossip/internal/finding"
-	"github.com/mapgossip/mapgossip/internal/host/hosttest"
+	"github.com/mapgossip/mapgossip/internal/operator/finding"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
+	"github.com/mapgossip/mapgossip/test/hosttest"
 )
 
 // TestProfileLocal checks that a profile removes the question about the maps that it declares

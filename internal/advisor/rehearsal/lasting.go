@@ -8,7 +8,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
-	"github.com/mapgossip/mapgossip/internal/throttle"
+	"github.com/mapgossip/mapgossip/internal/sched/throttle"
 	"github.com/mapgossip/mapgossip/node/status"
 )
 

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/internal/field/schema"
 )
 
 // TestHandsOutTwo checks that two counters in one value are both found, one for ports and one for

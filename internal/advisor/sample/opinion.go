@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/internal/field/schema"
 )
 
 // Support says how well sampled values fit a kind. Members exchange these numbers.

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/internal/field/schema"
 )
 
 // pooled simulates a NAT table, whose elements have a protocol, a client port and a public port,

@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/mapgossip/mapgossip/internal/selinux"
+	"github.com/mapgossip/mapgossip/internal/sys/selinux"
 	"github.com/mapgossip/mapgossip/mapwatch/bpfmap"
 )
 

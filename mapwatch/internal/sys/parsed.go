@@ -6,7 +6,7 @@ import (
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/btf"
 
-	"github.com/mapgossip/mapgossip/internal/parsecache"
+	"github.com/mapgossip/mapgossip/internal/sys/parsecache"
 )
 
 // These are the keys in package parsecache.

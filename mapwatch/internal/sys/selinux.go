@@ -8,7 +8,7 @@ import (
 
 	"github.com/cilium/ebpf"
 
-	"github.com/mapgossip/mapgossip/internal/selinux"
+	"github.com/mapgossip/mapgossip/internal/sys/selinux"
 	"github.com/mapgossip/mapgossip/mapwatch/bpfmap"
 )
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/mapgossip/mapgossip/internal/scan"
+	"github.com/mapgossip/mapgossip/internal/hostmap/scan"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 

@@ -3,7 +3,7 @@ package detect
 import (
 	"context"
 
-	"github.com/mapgossip/mapgossip/node/reconcile"
+	"github.com/mapgossip/mapgossip/internal/reconcile"
 )
 
 // Request is a scan that one or more callers wait for. Its methods do nothing on a nil Request.

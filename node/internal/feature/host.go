@@ -4,10 +4,10 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/mapgossip/mapgossip/internal/cputime"
-	"github.com/mapgossip/mapgossip/internal/finding"
-	"github.com/mapgossip/mapgossip/internal/loop"
+	"github.com/mapgossip/mapgossip/internal/operator/finding"
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/sched/cputime"
+	"github.com/mapgossip/mapgossip/internal/sched/loop"
 )
 
 // Host is what every feature sees of the Node. Only the event loop may call Confine, Widen, Maps,

@@ -5,8 +5,8 @@ import (
 	"slices"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/reconcile"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
-	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
 const (
@@ -17,7 +17,7 @@ const (
 // deadlines is the feature that keeps the agent from restoring connections that have expired. Some
 // programs store a deadline in each connection, and run a collector that deletes the connection
 // after it. A dependent has no deadline and does not name its parents, so a sweep reads all parents
-// to find out whether a live one needs it. The rules are in node/reconcile/conn_deadlines.go.
+// to find out whether a live one needs it. The rules are in internal/reconcile/conn_deadlines.go.
 type deadlines struct {
 	host feature.Host
 

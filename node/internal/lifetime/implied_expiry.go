@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/reconcile"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
-	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
 // markSlots is how many slots of a store a mark phase reads in one iteration, which takes about a
@@ -16,7 +16,7 @@ const markSlots = 4096
 // program will delete, for example because its owner is absent. The option idle-timeout implies
 // such deletes. Several connections can share a dependent, so a mark phase, as in a garbage
 // collector, first marks the dependents that other parents still need. The rules are in
-// node/reconcile/conn_implied_expiry.go.
+// internal/reconcile/conn_implied_expiry.go.
 type impliedExpiry struct {
 	host  feature.Host
 	links *linkFollower

@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"github.com/mapgossip/mapgossip/internal/hostmap"
+	"github.com/mapgossip/mapgossip/internal/reconcile"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
-	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
 // subsets is the feature for MapOptions.Only, which replicates only the elements that match a

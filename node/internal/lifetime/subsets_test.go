@@ -11,7 +11,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 	"github.com/mapgossip/mapgossip/node"
@@ -19,6 +18,7 @@ import (
 	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 	testseed "github.com/mapgossip/mapgossip/test/seed"
+	"github.com/mapgossip/mapgossip/test/simnet"
 )
 
 // egress is a host with a NAT of two tables, flows and tracks. A flow holds its public address:

@@ -8,12 +8,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 	testseed "github.com/mapgossip/mapgossip/test/seed"
+	"github.com/mapgossip/mapgossip/test/simnet"
 )
 
 // caches is a rig whose nodes have LRU maps, and default options for tombstones.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/cilium/ebpf"
 
-	"github.com/mapgossip/mapgossip/internal/sizing"
+	"github.com/mapgossip/mapgossip/internal/agent/sizing"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 )

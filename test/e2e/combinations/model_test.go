@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/internal/field/schema"
 )
 
 // special is the state that the conditions of only and when leave out.

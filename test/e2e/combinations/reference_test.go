@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mapgossip/mapgossip/internal/field/schema"
 	product "github.com/mapgossip/mapgossip/internal/option"
-	"github.com/mapgossip/mapgossip/internal/schema"
 )
 
 var update = flag.Bool("update", false, "write docs/reference/combinations.md")
@@ -41,7 +41,7 @@ func TestEachMapTypeHasCells(t *testing.T) {
 }
 
 func TestEachKindHasCells(t *testing.T) {
-	for _, name := range constants(t, "internal/schema/field.go", `\w+ +Kind`) {
+	for _, name := range constants(t, "internal/field/schema/field.go", `\w+ +Kind`) {
 		if !slices.ContainsFunc(kinds(), func(k kind) bool { return k.Kind == schema.Kind(name) }) {
 			t.Errorf("the kind %s has no cells: add it to kinds", name)
 		}

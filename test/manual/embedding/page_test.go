@@ -15,7 +15,7 @@ import (
 	"github.com/cilium/ebpf"
 
 	"github.com/mapgossip/mapgossip"
-	"github.com/mapgossip/mapgossip/internal/config"
+	"github.com/mapgossip/mapgossip/internal/agent/config"
 	"github.com/mapgossip/mapgossip/test/agenttest"
 	"github.com/mapgossip/mapgossip/test/lab"
 	"github.com/mapgossip/mapgossip/test/need"

@@ -1,0 +1,102 @@
+// Package deletion compares the options by which one host deletes entries on all hosts, such as
+// expire. Members send each other the text from [Report], and [Differences] compares these texts.
+//
+// The text is part of the protocol: NAME=VALUE for each option that is not at its default, joined by
+// commas.
+package deletion
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/mapgossip/mapgossip/internal/text/phrase"
+	"github.com/mapgossip/mapgossip/node/option"
+)
+
+const (
+	allDefaults = "defaults" // allDefaults replaces the empty text, which means that a member does not report.
+	exempt      = "*"        // exempt is the value of an option that direction or events rules out on a host.
+)
+
+// deletionOption is an option that decides what a host deletes on all hosts.
+type deletionOption struct {
+	name, byDefault string
+	value           string // value is empty if the option is not set.
+	// ruledOut means that the host cannot follow the others in this option. Such a host differs on
+	// purpose, so a notice about it would never end.
+	ruledOut bool
+}
+
+func deletionOptions(o option.MapOptions) [5]deletionOption {
+	text := func(d time.Duration) string {
+		if d == 0 {
+			return ""
+		}
+		return d.String()
+	}
+	oneWay := cmp.Or(o.Direction, option.DirectionBoth) != option.DirectionBoth || cmp.Or(o.Events, option.EventsAll) != option.EventsAll
+	return [...]deletionOption{
+		{"expire", "off", text(o.Expire), o.Direction == option.DirectionSend},
+		{"idle-timeout", "off", text(o.IdleTimeout), oneWay},
+		{"timer", "off", text(o.Timer), oneWay},
+		{"deletes", string(option.DeletesAll), string(o.Deletes), oneWay},
+		{"evict", string(option.EvictLocal), string(o.Evict), o.Direction == option.DirectionReceive || o.Events == option.EventsUpdate},
+	}
+}
+
+// Report returns the text in which a member reports the options that delete. It is never empty.
+func Report(o option.MapOptions) string {
+	var items []string
+	for _, d := range deletionOptions(o) {
+		if d.ruledOut {
+			items = append(items, d.name+"="+exempt)
+		} else if d.value != "" && d.value != d.byDefault {
+			items = append(items, d.name+"="+d.value)
+		}
+	}
+	return cmp.Or(strings.Join(items, ","), allDefaults)
+}
+
+// Differences says in words in which options members differ, or returns "". reports has the
+// node IDs by their text from Report. Options of a later release are ignored.
+func Differences(reports map[string][]string) string {
+	var differences []string
+	for _, d := range deletionOptions(option.MapOptions{}) {
+		nodes := make(map[string][]string) // nodes has the node IDs by value.
+		for text, reporters := range reports {
+			if value := d.valueIn(text); value != exempt {
+				nodes[value] = append(nodes[value], reporters...)
+			}
+		}
+		if len(nodes) < 2 {
+			continue
+		}
+		// The rarest value comes first, because a roll-out has probably missed its hosts.
+		groups := slices.SortedFunc(maps.Keys(nodes), func(a, b string) int {
+			return cmp.Or(cmp.Compare(len(nodes[a]), len(nodes[b])), cmp.Compare(a, b))
+		})
+		for i, value := range groups {
+			slices.Sort(nodes[value])
+			groups[i] = value + " on " + phrase.Some(nodes[value])
+		}
+		last := len(groups) - 1
+		differences = append(differences, d.name+" is "+strings.Join(groups[:last], ", ")+", but "+groups[last])
+	}
+	return strings.Join(differences, "; ")
+}
+
+// valueIn returns the value of the option in a text from Report, as people write it.
+func (d deletionOption) valueIn(text string) string {
+	for item := range strings.SplitSeq(text, ",") {
+		if value, is := strings.CutPrefix(item, d.name+"="); is {
+			if duration, err := time.ParseDuration(value); err == nil {
+				return phrase.Duration(duration)
+			}
+			return value
+		}
+	}
+	return d.byDefault
+}
