@@ -133,8 +133,9 @@ test-chaos:
 	MAPGOSSIP_CHAOS=32 $(GOTEST) -run '^Test(Twins|TwinsBestEffort|TwinMoves|NumberedTwin|Returns)$$' ./test/chaos
 
 # The race detector makes tests take five times as long, so only the soak runs the long ones with it.
+# Package reconcile has no goroutines.
 test-race:
-	$(RACETEST) -short ./node ./node/internal/... ./internal/option/profile ./test/sim ./gossip/... ./mapwatch ./mapwatch/internal/... ./api ./internal/...
+	$(RACETEST) -short ./node/... ./test/sim ./test/simnet ./gossip/... ./mapwatch ./mapwatch/internal/... ./api $$($(GO) list ./internal/... | grep -v /reconcile$$)
 
 test-hooks: # every test of the hooks, in two guests of one core each; test/cmd/kernels/suite.go says of which ones only a sample
 	$(GO) run ./test/cmd/kernels -suites gate -kernels 6.12 -preempt full

@@ -9,6 +9,18 @@ import (
 
 const module = "github.com/mapgossip/mapgossip"
 
+// folders is the tree, from the top down. A folder imports only those below it, and plainData.
+var folders = []string{
+	"cmd", "examples", "", // The empty path is the root package.
+	"internal/agent", "api", "node",
+	"internal/advisor", "internal/operator", "internal/hostmap", "internal/option",
+	"gossip", "internal/field", "internal/reconcile", "internal/disk", "internal/sched",
+	"state", "mapwatch", "crdt", "internal/sys", "internal/text",
+}
+
+// plainData are the packages that hold the types of the Go API. Any folder may import them.
+var plainData = []string{"node/option", "node/status"}
+
 // bans are the imports that are not allowed, each with the reason. A package is
 // given by its path in the module, an import by a prefix of its path. A ban also
 // holds for the packages below, unless the path ends in "/.".
@@ -39,13 +51,13 @@ var bans = []struct {
 	{"internal/advisor/sample", "os", nil, "sample has no file"},
 	{"internal/advisor/sample", "sync", nil, "sample has no goroutine"},
 	{"internal/option/profile", module, []string{module + "/internal/field/schema", module + "/internal/text/textfile", module + "/internal/option/profile"}, "a profile says what the bytes of maps mean, and opens none"},
+	{"internal/option/syntax", module, []string{module + "/internal/field/schema"}, "node/option imports syntax, and must stay plain data"},
 	{"node/option", module, []string{module + "/internal/option/syntax", module + "/internal/field/schema"}, "node/option has what users write, and its text form"},
-	{"internal/option", module, []string{module + "/node/option", module + "/internal/option/syntax", module + "/internal/reconcile", module + "/mapwatch", module + "/internal/field/schema", module + "/internal/option/profile", module + "/internal/text/textfile"}, "option parses and validates what the user wrote: it knows targets, fields, profiles and the rules that reconcile takes, and no Node"},
+	{"internal/option/.", module, []string{module + "/node/option", module + "/internal/option/syntax", module + "/internal/reconcile", module + "/mapwatch", module + "/internal/field/schema", module + "/internal/option/profile", module + "/internal/text/textfile"}, "option parses and validates what the user wrote: it knows targets, fields, profiles and the rules that reconcile takes, and no Node"},
 	{"internal/field/schema", "net", []string{"net/netip"}, "schema has no socket: a host's interfaces are passed in"},
 	{"internal/field/schema", "os", nil, "schema has no file"},
 	{"internal/field/schema", "sync", nil, "schema has no goroutine"},
 	{"mapwatch", module + "/crdt", nil, "mapwatch owns the kernel and knows nothing of entries"},
-	{"mapwatch", module + "/gossip", nil, "mapwatch knows nothing of members"},
 	{"mapwatch", "net", []string{"net/netip"}, "mapwatch has no network; it shows addresses"},
 	{"mapwatch/internal/capture", module, []string{module + "/mapwatch/bpfmap", module + "/mapwatch/internal/sys"}, "capture knows watched maps by their shapes, and opens none of them"},
 	{"mapwatch/internal/sys", module, []string{module + "/mapwatch/bpfmap", module + "/internal/sys/selinux", module + "/internal/sys/parsecache"}, "sys wraps system calls, and knows none of its callers"},
@@ -117,7 +129,7 @@ var bans = []struct {
 	{"internal/agent/config", "github.com", []string{module, "github.com/spf13/pflag"}, "config knows neither bpf(2), memberlist nor systemd"},
 	{"internal/agent/config", "kernel.org", nil, "programs that embed a Node import config, and keep their capabilities"},
 	{"internal/agent/config", "net/http", nil, "api speaks HTTP, as server and as client"},
-	{"internal/agent", "github.com", []string{module, "github.com/coreos/go-systemd"}, "bpf(2) is mapwatch's, memberlist is gossip's, and flags are config's"},
+	{"internal/agent/.", "github.com", []string{module, "github.com/coreos/go-systemd"}, "bpf(2) is mapwatch's, memberlist is gossip's, and flags are config's"},
 	{"internal/agent", module + "/crdt", nil, "the daemon asks the Node, not the store"},
 	{"internal/agent", module + "/state", nil, "the daemon asks the Node, not the directory"},
 	{"internal/agent", "net/http", nil, "api speaks HTTP, as server and as client"},
@@ -127,52 +139,86 @@ var bans = []struct {
 	{"api", module + "/gossip", nil, "api asks the Node, not the network"},
 	{"api", module + "/state", nil, "api asks the Node, not the directory"},
 	{"api", module + "/internal/reconcile", nil, "api asks the Node, not what decides in it"},
-	{"node", module + "/api", nil, "the Node knows nothing of those who ask it"},
-	{"gossip", module + "/api", nil, "gossip knows nothing of those who ask the Node"},
-	{"mapwatch", module + "/api", nil, "mapwatch knows nothing of those who ask the Node"},
 }
 
-// TestArrows checks who imports whom. Tests may import everything.
-func TestArrows(t *testing.T) {
+// TestTree checks that each package has a place in the tree, and imports nothing above that place.
+func TestTree(t *testing.T) {
+	for path, imports := range productImports(t) {
+		level := levelOf(path)
+		if level < 0 {
+			t.Errorf("%s is in no folder of the tree: move it to its subject", path)
+			continue
+		}
+		for _, imported := range imports {
+			if !within(imported, module) || slices.Contains(plainData, pathOf(imported)) {
+				continue
+			}
+			if levelOf(pathOf(imported)) < level {
+				t.Errorf("%s imports %s, which is not below %q in the tree", path, imported, folders[level])
+			}
+		}
+	}
+}
+
+// levelOf returns the index in folders of a package's folder, or -1.
+func levelOf(path string) int {
+	return slices.IndexFunc(folders, func(folder string) bool { return within(path, folder) })
+}
+
+// pathOf returns the path of one of our packages within the module.
+func pathOf(importPath string) string {
+	return strings.TrimPrefix(strings.TrimPrefix(importPath, module), "/")
+}
+
+// productImports returns the imports of each package, by its path. Tests may import everything, so
+// they and the packages below test/ are left out.
+func productImports(t *testing.T) map[string][]string {
+	t.Helper()
 	out, err := exec.Command("go", "list", "-f", `{{.ImportPath}}{{range .Imports}} {{.}}{{end}}`, module+"/...").Output()
 	if err != nil {
 		t.Fatalf("go list: %v", err)
 	}
-	packages := 0
+	imports := make(map[string][]string)
 	for line := range strings.Lines(string(out)) {
 		fields := strings.Fields(line)
-		path := strings.TrimPrefix(strings.TrimPrefix(fields[0], module), "/")
-		packages++
-		if strings.HasPrefix(path, "test/") {
-			continue
-		}
-		for _, imported := range fields[1:] {
-			if strings.HasPrefix(imported, module+"/test") || strings.HasPrefix(imported, module+"/cmd") {
-				t.Errorf("%s imports %s: nothing depends on tests or programs", fields[0], imported)
-			}
-			if within(path, "internal") && imported == module+"/node" && path != "internal/agent" && path != "internal/agent/config" {
-				t.Errorf("%s imports %s: in internal, only agent and config are above the Node", fields[0], imported)
-			}
-			for _, ban := range bans {
-				below := path == strings.TrimSuffix(ban.in, "/.") || strings.HasPrefix(path, ban.in+"/")
-				if below && within(imported, ban.imports) && !slices.ContainsFunc(ban.except, func(e string) bool { return within(imported, e) }) {
-					t.Errorf("%s imports %s: %s", fields[0], imported, ban.why)
-				}
-			}
-		}
-		if path == "" && !slices.Equal(fields[1:], []string{"context", "embed", module + "/api", module + "/internal/agent/config", module + "/node", "strings"}) {
-			t.Errorf("the root package imports %s: it only hands on node, api and config", fields[1:])
-		}
-		if path == "crdt" {
-			for _, imported := range fields[1:] {
-				if strings.Contains(strings.SplitN(imported, "/", 2)[0], ".") {
-					t.Errorf("crdt imports %s: it has the standard library only", imported)
-				}
-			}
+		if path := pathOf(fields[0]); !within(path, "test") {
+			imports[path] = fields[1:]
 		}
 	}
-	if packages < 8 {
-		t.Errorf("go list found %d packages", packages)
+	if len(imports) < len(folders) {
+		t.Fatalf("go list found %d packages", len(imports))
+	}
+	return imports
+}
+
+// TestArrows checks the bans, which are stricter than the tree.
+func TestArrows(t *testing.T) {
+	all := productImports(t)
+	for _, ban := range bans {
+		isUsed := false
+		for path, imports := range all {
+			if path != strings.TrimSuffix(ban.in, "/.") && !within(path, ban.in) {
+				continue
+			}
+			isUsed = true
+			for _, imported := range imports {
+				isExcepted := slices.ContainsFunc(ban.except, func(e string) bool { return within(imported, e) })
+				if within(imported, ban.imports) && !isExcepted {
+					t.Errorf("%s imports %s: %s", path, imported, ban.why)
+				}
+			}
+		}
+		if !isUsed {
+			t.Errorf("there is no package %s: correct or delete its ban", ban.in)
+		}
+	}
+	if !slices.Equal(all[""], []string{"context", "embed", module + "/api", module + "/internal/agent/config", module + "/node", "strings"}) {
+		t.Errorf("the root package imports %s: it only hands on node, api and config", all[""])
+	}
+	for _, imported := range all["crdt"] {
+		if host, _, _ := strings.Cut(imported, "/"); strings.Contains(host, ".") {
+			t.Errorf("crdt imports %s: it has the standard library only", imported)
+		}
 	}
 }
 

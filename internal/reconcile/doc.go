@@ -1,8 +1,5 @@
 // Package reconcile decides what one BPF map needs when the kernel and the store differ.
 //
-// Programs outside this module can rely only on what docs/embedding.md offers. Everything else
-// here may change with any release.
-//
 // The package is pure: it has no clock, socket, goroutine or system call. The caller passes
 // events to a Map, and carries out what Map.Ready returns. Once events stop and a scan has read
 // the map, kernel and store are equal, except for keys that the kernel evicts or refuses. Of

@@ -1,8 +1,5 @@
 // Package conformance has the contracts of package mapwatch as tests. Run them
 // on every implementation of mapwatch.Kernel.
-//
-// Programs outside this module can rely only on what docs/embedding.md offers. Everything else
-// here may change with any release.
 package conformance
 
 import (

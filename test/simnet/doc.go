@@ -3,9 +3,6 @@
 // cut one way or both, hosts that stall or vanish. It counts bytes. It uses only timers and channels, so
 // that under testing/synctest ten minutes pass in milliseconds.
 //
-// Programs outside this module can rely only on what docs/embedding.md offers. Everything else
-// here may change with any release.
-//
 // Packets model UDP. A stream models TCP: in order, without loss, each
 // direction buffered up to a window; while its link is cut nothing moves, a
 // dial waits for its timeout, and after the heal all goes on where it stood.

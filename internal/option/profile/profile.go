@@ -2,9 +2,6 @@
 // mean something on one host only, and which options they need. There is one file for each
 // program, NAME.yaml. It says which versions of the program were read or run for it.
 //
-// Programs outside this module can rely only on what docs/embedding.md offers. Everything else
-// here may change with any release.
-//
 // The package is pure. Start reading at eupf.yaml.
 package profile
 

@@ -1,7 +1,5 @@
 // Package random turns the random source of a configuration into a generator
 // that all goroutines of a member can share.
-//
-// Programs outside this module can rely only on what docs/embedding.md offers.
 package random
 
 import (

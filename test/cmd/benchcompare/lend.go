@@ -12,9 +12,9 @@ import (
 
 // lendBenchmark builds base with the benchmark of this tree, but without the rows that need Go
 // interfaces which base lacks. Package upgrade goes with the benchmark, because it names the release
-// that some rows compare with.
+// that some rows compare with, and package garbage, because the benchmark's agents start it.
 func lendBenchmark(ctx context.Context, base, this *tree) error {
-	for _, folder := range []string{benchFolder, "test/upgrade"} {
+	for _, folder := range []string{benchFolder, "test/upgrade", "internal/agent/garbage"} {
 		to := filepath.Join(base.source, folder)
 		if err := os.RemoveAll(to); err != nil {
 			return err
