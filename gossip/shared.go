@@ -7,7 +7,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/mapgossip/mapgossip/gossip/internal/budget"
 )
 
 // env holds the configuration and the helpers that every component of a Cluster may use without a
@@ -16,7 +15,7 @@ type env struct {
 	cfg      Config
 	log      *slog.Logger
 	random   *rand.Rand // random draws from Config.Random.
-	budget   *budget.Budget
+	budget   *budget
 	counters counters
 	writers  sync.Pool // writers recycles *wire.BatchWriter.
 }

@@ -77,7 +77,6 @@ var bans = []struct {
 	{"gossip/internal/rpc", module, []string{module + "/gossip/wire"}, "rpc carries opaque bodies, and knows none of its handlers"},
 	{"gossip/internal/reachability", module, []string{module + "/gossip/wire", module + "/gossip/transport"}, "reachability knows paths, and members only as snapshots"},
 	{"gossip/internal/overlay", module, []string{module + "/gossip/wire"}, "overlay knows members only as numbers, and summaries only as bytes"},
-	{"gossip/internal/budget", module, []string{module + "/gossip/internal/worker", module + "/internal/sched/random"}, "the budget knows nothing of the work that it admits"},
 	{"gossip/internal/patience", module, nil, "patience knows queries only by their nonces, and sends nothing"},
 	{"gossip/internal/worker", module, nil, "a worker knows nothing of its work"},
 	{"internal/advisor/survey", module, []string{module + "/gossip/wire"}, "survey polls the member that it is given, and reads no map itself"},

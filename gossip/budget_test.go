@@ -1,4 +1,4 @@
-package budget
+package gossip
 
 import (
 	"context"
@@ -9,13 +9,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	_ "github.com/mapgossip/mapgossip/test/raceproc"
 	"github.com/mapgossip/mapgossip/test/seed"
 )
 
 func TestCallersShareTheRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := New(rand.New(rand.NewPCG(seed.Base(), 0)))
+		b := newBudget(rand.New(rand.NewPCG(seed.Base(), 0)))
 		for _, spacing := range []time.Duration{time.Second, 8 * time.Second} {
 			b.SetSpacing(spacing)
 			ctx, cancel := context.WithTimeout(t.Context(), 1000*spacing)
