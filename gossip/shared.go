@@ -6,7 +6,6 @@ import (
 	"math/rand/v2"
 	"sync"
 	"sync/atomic"
-
 )
 
 // env holds the configuration and the helpers that every component of a Cluster may use without a
