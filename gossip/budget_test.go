@@ -9,12 +9,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/mapgossip/mapgossip/test/seed"
+	testseed "github.com/mapgossip/mapgossip/test/seed"
 )
 
 func TestCallersShareTheRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBudget(rand.New(rand.NewPCG(seed.Base(), 0)))
+		b := newBudget(rand.New(rand.NewPCG(testseed.Base(), 0)))
 		for _, spacing := range []time.Duration{time.Second, 8 * time.Second} {
 			b.SetSpacing(spacing)
 			ctx, cancel := context.WithTimeout(t.Context(), 1000*spacing)

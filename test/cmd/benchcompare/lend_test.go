@@ -17,6 +17,7 @@ func TestLendLeavesOutNewRows(t *testing.T) {
 		base.source: {"go.mod": file("module example\n")},
 		this.source: {
 			"test/upgrade/previous":         file(""),
+			"internal/agent/garbage/doc.go": file("package garbage\n"),
 			benchFolder + "/rows_old.go":    file("package main\nfunc oldRow() {}\n"),
 			benchFolder + "/rows_call.go":   file("package main\nfunc callRow() { missing() }\n"),
 			benchFolder + "/rows_import.go": file("package main\nimport \"example/missing\"\nfunc importRow() { missing.Call() }\n"),
