@@ -15,6 +15,7 @@ import (
 	"github.com/mapgossip/mapgossip/api/fake"
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/internal/operator/inspect"
+	"github.com/mapgossip/mapgossip/internal/option/keytext"
 	"github.com/mapgossip/mapgossip/internal/reconcile"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
@@ -41,7 +42,7 @@ func (untypedMap) AddSum(*reconcile.Copy)      {}
 func (untypedMap) Entryless() []reconcile.Copy { return nil }
 
 func (m untypedMap) Read(_ context.Context, f func(inspect.Map) error) error {
-	shape := mapwatch.Shape{KeyBytes: 4, ValueBytes: 4}
+	shape := mapwatch.Shape{KeyBytes: hex.DecodedLen(len(m.entries[0].Key)), ValueBytes: 4}
 	state := reconcile.New(shape, reconcile.Options{}, "self", crdt.NewClock(time.Hour), maphash.MakeSeed())
 	for _, e := range m.entries {
 		key, _ := hex.DecodeString(e.Key)
@@ -54,19 +55,9 @@ func (m untypedMap) Read(_ context.Context, f func(inspect.Map) error) error {
 	return f(inspect.Map{Shape: shape, Counts: m, State: state})
 }
 
-// TestDumpFiltersValues: terms about the value and about the key combine, in tables and in JSON. The
-// agent applies them, even if only the command has the types.
-func TestDumpFiltersValues(t *testing.T) {
-	entries := []node.Entry{
-		{Node: "host-a", Key: "000101bb", Value: "4e2a0050"}, // 1, 443: 20010, 80
-		{Node: "host-b", Key: "00020016", Value: "4e2a01bb"}, // 2, 22: 20010, 443
-		{Node: "host-c", Key: "000301bb", Value: "4e2b0050"}, // 3, 443: 20011, 80
-		{Node: "host-d", Key: "000401bb", Deleted: true},
-	}
-	typed, untyped := natMap(), natMap()
-	untyped.KeyLayout, untyped.ValueLayout = nil, nil
-	maps := answers{"GET /v1/maps/nat": text(t, typed), "GET /v1/maps/raw": text(t, untyped)}
-	at := agentAt(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+// filteringAgent answers about maps, and filters the same entries for each of them.
+func filteringAgent(t *testing.T, maps answers, entries []node.Entry) string {
+	return agentAt(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !strings.HasSuffix(r.URL.Path, "/entries") {
 			maps.ServeHTTP(w, r)
 			return
@@ -83,6 +74,21 @@ func TestDumpFiltersValues(t *testing.T) {
 			t.Error(err)
 		}
 	}))
+}
+
+// TestDumpFiltersValues: terms about the value and about the key combine, in tables and in JSON. The
+// agent applies them, even if only the command has the types.
+func TestDumpFiltersValues(t *testing.T) {
+	entries := []node.Entry{
+		{Node: "host-a", Key: "000101bb", Value: "4e2a0050"}, // 1, 443: 20010, 80
+		{Node: "host-b", Key: "00020016", Value: "4e2a01bb"}, // 2, 22: 20010, 443
+		{Node: "host-c", Key: "000301bb", Value: "4e2b0050"}, // 3, 443: 20011, 80
+		{Node: "host-d", Key: "000401bb", Deleted: true},
+	}
+	typed, untyped := natMap(), natMap()
+	untyped.KeyLayout, untyped.ValueLayout = nil, nil
+	maps := answers{"GET /v1/maps/nat": text(t, typed), "GET /v1/maps/raw": text(t, untyped)}
+	at := filteringAgent(t, maps, entries)
 	for args, want := range map[string]string{
 		"nat public_port=20010":                        "ab",
 		"nat value.public_port=20010":                  "ab",
@@ -98,13 +104,8 @@ func TestDumpFiltersValues(t *testing.T) {
 		"raw 0x000001bb/0x0000ffff value=78.42.0.0/16": "a",
 	} {
 		for _, format := range []string{"table", "json"} {
-			r, got := invoke(t, nil, append([]string{"dump", "--tombstones", "-o", format, "--http", at}, strings.Fields(args)...)...), ""
-			for _, host := range "abcd" {
-				if strings.Contains(r.stdout, "host-"+string(host)) {
-					got += string(host)
-				}
-			}
-			if got != want || r.code != 0 {
+			r := invoke(t, nil, append([]string{"dump", "--tombstones", "-o", format, "--http", at}, strings.Fields(args)...)...)
+			if got := hostsIn(r.stdout); got != want || r.code != 0 {
 				t.Errorf("%s, %s: entries of %q, want %q: %+v", args, format, got, want, r)
 			}
 		}
@@ -122,6 +123,46 @@ func TestDumpFiltersValues(t *testing.T) {
 			t.Errorf("%s: %+v, want %q", args, r, want)
 		}
 	}
+}
+
+// Any short text is a name, but a filter about the value must not be taken for one.
+func TestDumpFiltersValuesOfNames(t *testing.T) {
+	entries := []node.Entry{
+		{Node: "host-a", Key: "73680000", Value: "4e2a0050"}, // sh: 20010, 80
+		{Node: "host-b", Key: "613d6200", Value: "4e2a01bb"}, // a=b: 20010, 443
+	}
+	const padding = 60
+	for i := range entries {
+		entries[i].Key += strings.Repeat("00", padding)
+	}
+	names := natMap()
+	names.Key = keytext.Text
+	names.KeyLayout = nil
+	names.KeyBytes += padding
+	at := filteringAgent(t, answers{"GET /v1/maps/names": text(t, names)}, entries)
+	for filter, want := range map[string]string{
+		"value.dport=443":      "b",
+		"public_port=20010":    "ab",
+		"sh public_port=20010": "a",
+		"value=0x4e2a0050":     "a",
+		"a=b":                  "b",
+		"key=a=b":              "b",
+	} {
+		r := invoke(t, nil, "dump", "--http", at, "names", filter)
+		if got := hostsIn(r.stdout); got != want || r.code != 0 {
+			t.Errorf("%s: entries of %q, want %q: %+v", filter, got, want, r)
+		}
+	}
+}
+
+// hostsIn returns the letters of the hosts that a dump names.
+func hostsIn(dump string) (letters string) {
+	for _, host := range "abcd" {
+		if strings.Contains(dump, "host-"+string(host)) {
+			letters += string(host)
+		}
+	}
+	return letters
 }
 
 // An agent that ignores a filter lists all entries. The command must not print them as matches.

@@ -3,6 +3,7 @@ package inspect
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/mapgossip/mapgossip/internal/option/keytext"
@@ -20,14 +21,17 @@ var (
 	maskedTexts = regexp.MustCompile(`^(0x[[:xdigit:]]+/0x[[:xdigit:]]+\|?)+$`)
 )
 
-// termsOf splits a text before each NAME= that is outside quotes and brackets. It returns at least one
-// term.
-func termsOf(text string, t *keytext.Types) (terms []string) {
-	text = strings.TrimSpace(text)
-	hasMask := strings.Contains(text, "/0x") // The result of Narrow may fit a long name.
-	if !hasMask && isName(text, t) {
-		return []string{text}
+// termsOf returns the terms of a filter, at least one.
+func termsOf(text string, t *keytext.Types) []string {
+	if isName(text, t) {
+		return []string{strings.TrimSpace(text)}
 	}
+	return split(text)
+}
+
+// split cuts a text before each NAME= that is outside quotes and brackets. It returns at least one term.
+func split(text string) (terms []string) {
+	text = strings.TrimSpace(text)
 	from, depth := 0, 0
 	add := func(to int) {
 		if term := strings.Trim(text[from:to], ", \t\r\n\f"); term != "" {
@@ -57,8 +61,30 @@ func termsOf(text string, t *keytext.Types) (terms []string) {
 
 // isName reports whether a text is a key without fields. Such a key may contain an equals sign.
 func isName(text string, t *keytext.Types) bool {
-	_, err := t.Declared.Parse(text, t.Shape, t.Key)
-	return err == nil && (len(t.Key.Fields) == 0 || t.Declared.Kind == keytext.Text)
+	_, err := t.Declared.Parse(strings.TrimSpace(text), t.Shape, t.Key)
+	hasNoFields := len(t.Key.Fields) == 0 || t.Declared.Kind == keytext.Text
+	return err == nil && hasNoFields && !IsMoreThanKey(text, t)
+}
+
+// IsMoreThanKey reports whether a filter has a term that names the key, the value, or a field that only
+// the value has. Such a filter is not a key, even in a map whose keys may be any text.
+func IsMoreThanKey(text string, t *keytext.Types) bool {
+	return slices.ContainsFunc(split(text), func(term string) bool {
+		named := termName.FindStringSubmatch(term)
+		if named == nil || hasField(&t.Key, named[1]) {
+			return false
+		}
+		return sideOf(named[1]) != "" || hasField(&t.Value, named[1])
+	})
+}
+
+// sideOf returns "key" or "value" if a term's name begins with that word, or else nothing.
+func sideOf(name string) string {
+	side, _, _ := strings.Cut(name, ".")
+	if side != "key" && side != "value" {
+		return ""
+	}
+	return side
 }
 
 // A meaning is a text for the key or for the value.
@@ -82,7 +108,7 @@ func meaningsOf(term string, t *keytext.Types) (meanings []meaning, err error) {
 	if hasField(&t.Key, name) || isName(term, t) {
 		meanings = append(meanings, meaning{text: term})
 	}
-	if side, _, _ := strings.Cut(name, "."); side == "key" || side == "value" {
+	if side := sideOf(name); side != "" {
 		rest := strings.TrimSpace(term[len(side):])[1:]
 		if rest == "" {
 			return meanings, fmt.Errorf("%s has nothing after it: 'mapgossip dump --help' says how to write a filter", term)
