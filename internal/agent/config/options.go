@@ -197,8 +197,8 @@ func (c *Source) maps(flag string) (maps []node.MapConfig) {
 	}
 	switch {
 	case len(list) > 0:
-	case c.Text("check") == "true" && c.Text("config") == "":
-		c.faults = append(c.faults, errors.New("nothing to check, because "+c.checkByDefault+" does not exist: create that file, or give --config FILE or --map NAME=TARGET"))
+	case c.Text("config") == "" && c.places.Config != "":
+		c.faults = append(c.faults, errors.New("no map to replicate, because "+c.places.Config+" does not exist: create that file, or give --config FILE or --map NAME=TARGET"))
 	default:
 		c.faults = append(c.faults, errors.New("no map to replicate: give --map NAME=TARGET at least once, or --config FILE"))
 	}

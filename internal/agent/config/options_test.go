@@ -114,8 +114,8 @@ func TestDurationsTakeDays(t *testing.T) {
 	}
 }
 
-// The standard file is read only by a --check that names neither a file nor a map.
-func TestCheckReadsStandardFile(t *testing.T) {
+// The standard file is read only by an agent that is given neither a file nor a map.
+func TestAgentReadsStandardFile(t *testing.T) {
 	standard, other := writeFile(t, exampleMaps, 0o600), writeFile(t, exampleMaps, 0o600)
 	for _, test := range []struct {
 		standard, args, want string
@@ -124,23 +124,25 @@ func TestCheckReadsStandardFile(t *testing.T) {
 		{standard, "--check", standard, true},
 		{standard, "--check --config " + other, other, true},
 		{standard, "--check --map a=id:1", "", true},
-		{standard, "", "", false},
+		{standard, "", standard, true},
+		{standard, "--map a=id:1", "", true},
 		{standard + ".absent", "--check", "", false},
 	} {
 		c := newAgentSource(nil)
-		c.checkByDefault = test.standard
-		must(t, c.ParseAgent(strings.Fields(test.args)))
+		c.SetPlaces(Places{Config: test.standard})
+		must(t, c.ParseAgent(append(strings.Fields(test.args), "--insecure", "--state-dir", t.TempDir())))
 		if o, err := c.Options(); o.File != test.want || (err == nil) != test.valid {
 			t.Errorf("%+v: file %q, error %v", test, o.File, err)
 		}
 	}
 }
 
-func TestCheckNamesMissingStandardFile(t *testing.T) {
+func TestAgentNamesMissingStandardFile(t *testing.T) {
 	c := newAgentSource(nil)
-	c.checkByDefault = t.TempDir() + "/agent.yaml"
-	must(t, c.ParseAgent([]string{"--check"}))
-	if _, err := c.Options(); err == nil || !strings.Contains(err.Error(), c.checkByDefault+" does not exist: create") {
-		t.Errorf("%v, want the name of the file that --check has looked for", err)
+	absent := t.TempDir() + "/agent.yaml"
+	c.SetPlaces(Places{Config: absent})
+	must(t, c.ParseAgent(nil))
+	if _, err := c.Options(); err == nil || !strings.Contains(err.Error(), absent+" does not exist: create") {
+		t.Errorf("%v, want the name of the file that the agent has looked for", err)
 	}
 }

@@ -7,14 +7,19 @@ import (
 	"path/filepath"
 )
 
+// standardFile is the configuration file that the packages install and the systemd unit names.
+const standardFile = "/etc/mapgossip/agent.yaml"
+
 // standardKeyring is the keyring of an agent that names none, unless the agent binds loopback.
 const standardKeyring = "/etc/mapgossip/keyring"
 
 // otherLoopback is the remedy if Places.Loopback cannot be used.
 const otherLoopback = "to keep key and state elsewhere, give --keyring FILE and --state-dir DIR"
 
-// Places are where an agent keeps its key and its state if its configuration does not say.
+// Places are where an agent finds its configuration, its key and its state if nothing else says.
 type Places struct {
+	// Config is read by an agent that is given neither a file nor a map.
+	Config  string
 	Keyring string
 	// State is the state directory. It is empty for a user without a home.
 	State string
@@ -26,9 +31,9 @@ type Places struct {
 // PlacesOf returns the places of the user with that ID and that environment.
 func PlacesOf(uid int, env Environment) Places {
 	if uid == 0 {
-		return Places{Keyring: standardKeyring, State: "/var/lib/mapgossip", Loopback: "/run/mapgossip-loopback"}
+		return Places{Config: standardFile, Keyring: standardKeyring, State: "/var/lib/mapgossip", Loopback: "/run/mapgossip-loopback"}
 	}
-	places := Places{Keyring: standardKeyring}
+	places := Places{Config: standardFile, Keyring: standardKeyring}
 	// The XDG specification says to ignore a relative path.
 	base := env["XDG_STATE_HOME"]
 	if !filepath.IsAbs(base) {

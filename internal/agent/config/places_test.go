@@ -12,18 +12,19 @@ import (
 )
 
 func TestPlacesOf(t *testing.T) {
+	const file = "/etc/mapgossip/agent.yaml"
 	const keyring = "/etc/mapgossip/keyring"
-	inHome := Places{keyring, "/home/u/.local/state/mapgossip", "/home/u/.local/state/mapgossip-loopback"}
+	inHome := Places{file, keyring, "/home/u/.local/state/mapgossip", "/home/u/.local/state/mapgossip-loopback"}
 	for _, test := range []struct {
 		uid  int
 		env  Environment
 		want Places
 	}{
-		{0, Environment{"HOME": "/home/u", "XDG_STATE_HOME": "/x"}, Places{keyring, "/var/lib/mapgossip", "/run/mapgossip-loopback"}},
+		{0, Environment{"HOME": "/home/u", "XDG_STATE_HOME": "/x"}, Places{file, keyring, "/var/lib/mapgossip", "/run/mapgossip-loopback"}},
 		{1000, Environment{"HOME": "/home/u"}, inHome},
 		{1000, Environment{"HOME": "/home/u", "XDG_STATE_HOME": "relative"}, inHome},
-		{1000, Environment{"XDG_STATE_HOME": "/x"}, Places{keyring, "/x/mapgossip", "/x/mapgossip-loopback"}},
-		{1000, nil, Places{Keyring: keyring}},
+		{1000, Environment{"XDG_STATE_HOME": "/x"}, Places{file, keyring, "/x/mapgossip", "/x/mapgossip-loopback"}},
+		{1000, nil, Places{Config: file, Keyring: keyring}},
 	} {
 		if got := PlacesOf(test.uid, test.env); got != test.want {
 			t.Errorf("user %d with %v has %+v, want %+v", test.uid, test.env, got, test.want)

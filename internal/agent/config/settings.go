@@ -51,7 +51,8 @@ func (o *Options) settings() []setting {
 			path: true, text: &o.File, show: func(c *api.Config) { c.File = o.File },
 			help: `YAML with the names of these flags, without --. Lists are lists: join, and maps for --map,
 whose items have target, name and the options of a map as keys. What the command line or the
-environment sets is not taken from the file. (default: none)`,
+environment sets is not taken from the file.
+(default without --map: ` + standardFile + `)`,
 		},
 		{
 			section: "What to replicate", name: "map", value: "NAME=TARGET[,OPTION...]",
@@ -332,8 +333,7 @@ The program has the agent's user, privileges and sandbox.
 result, and exit. Nothing is sent. A seed that does not resolve is reported, not an error.
 A map that the agent would hold back, because its programs need more fields, is an error.
 Where the systemd unit is installed, this happens with the capabilities that it gives.
-Resources that a running agent holds, such as the port, are no error.
-Without --config and --map, it checks ` + standardFile + `.`,
+Resources that a running agent holds, such as the port, are no error.`,
 		},
 	}
 }

@@ -16,9 +16,6 @@ import (
 	"github.com/mapgossip/mapgossip/internal/text/phrase"
 )
 
-// standardFile is the configuration file that the packages install and the systemd unit names.
-const standardFile = "/etc/mapgossip/agent.yaml"
-
 // Source looks up the flags of one command: on the command line, then in the environment, and for the
 // agent in the configuration file. All flags but switches are strings, so that Source can collect every
 // invalid value and report them together. A Source is not safe for concurrent use.
@@ -32,9 +29,8 @@ type Source struct {
 	faults   []error
 	warnings []error
 
-	places         Places // places is zero for a program that embeds a Node, and so gets no default files.
-	mapsOptional   bool   // mapsOptional accepts a file without maps, for a program that adds its own.
-	checkByDefault string // checkByDefault is the file that --check reads if it has nothing else to check.
+	places       Places // places is zero for a program that embeds a Node, and so gets no default files.
+	mapsOptional bool   // mapsOptional accepts a file without maps, for a program that adds its own.
 }
 
 // NewSource returns a Source for a flag set that is named after its command. It silences the flag
@@ -42,7 +38,7 @@ type Source struct {
 func NewSource(flags *pflag.FlagSet, env Environment) *Source {
 	flags.SetOutput(io.Discard)
 	flags.Usage = func() {}
-	return &Source{flags: flags, env: env, fromEnv: make(map[string]bool), fromFile: make(map[string]bool), checkByDefault: standardFile}
+	return &Source{flags: flags, env: env, fromEnv: make(map[string]bool), fromFile: make(map[string]bool)}
 }
 
 func newAgentSource(env Environment) *Source {
@@ -51,7 +47,7 @@ func newAgentSource(env Environment) *Source {
 	return NewSource(flags, env)
 }
 
-// SetPlaces makes Options use these defaults for the keyring and the state directory.
+// SetPlaces sets the defaults for the agent's files. Call it before ParseAgent.
 func (c *Source) SetPlaces(places Places) { c.places = places }
 
 // Load returns the agent's options for a command line and an environment, which may be nil.
@@ -113,18 +109,18 @@ func (c *Source) Warnings() []error { return c.warnings }
 // Getenv returns the value of an environment variable, or "" if the variable is not set.
 func (c *Source) Getenv(name string) string { return c.env[name] }
 
-// readFile reads the file of --config, and sets the flags that neither the command line nor the
-// environment has set.
+// readFile reads the file of --config, or else the default file if no map is given. It sets the flags
+// that neither the command line nor the environment has set.
 func (c *Source) readFile() (err error) {
 	path := c.Text("config")
 	if path == "" {
-		if c.Text("check") != "true" || len(c.List("map")) > 0 {
+		if c.places.Config == "" || len(c.List("map")) > 0 {
 			return nil
 		}
-		if _, err := os.Stat(c.checkByDefault); errors.Is(err, fs.ErrNotExist) {
+		if _, err := os.Stat(c.places.Config); errors.Is(err, fs.ErrNotExist) {
 			return nil
 		}
-		path = c.checkByDefault
+		path = c.places.Config
 		if err := c.flags.Set("config", path); err != nil {
 			return err
 		}
