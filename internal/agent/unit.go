@@ -21,6 +21,9 @@ const unit = "mapgossip.service"
 // unitDirectory is the unit's RuntimeDirectory, which exists only while the unit runs.
 const unitDirectory = "/run/mapgossip"
 
+// unitDirectoryMode is the unit's RuntimeDirectoryMode.
+const unitDirectoryMode = 0o750
+
 // unitTimeout is how long systemd may take to describe the unit.
 const unitTimeout = 3 * time.Second
 
@@ -28,6 +31,18 @@ const unitTimeout = 3 * time.Second
 func awaitsDirectory(e api.Endpoint, dir string) bool {
 	_, err := os.Lstat(dir)
 	return e.Network == "unix" && filepath.Dir(e.Address) == dir && os.IsNotExist(err)
+}
+
+// createAwaitedDirectory creates dir if e awaits it. The packaged configuration has its socket in the
+// unit's directory, which nothing else creates on a host without systemd.
+func createAwaitedDirectory(e api.Endpoint, dir string) error {
+	if !awaitsDirectory(e, dir) {
+		return nil
+	}
+	if err := os.MkdirAll(dir, unitDirectoryMode); err != nil {
+		return fmt.Errorf("listen on %s: %w: create the directory for this user, or give another path", e, err)
+	}
+	return nil
 }
 
 // removeUnusedPins removes the hooks that an earlier run has pinned in the unit's directory, if the

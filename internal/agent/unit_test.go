@@ -10,7 +10,7 @@ import (
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
-// --check accepts a missing directory for a socket only if the systemd unit will create that directory.
+// --check accepts a missing directory for a socket only if the start of the agent creates that directory.
 func TestAwaitsDirectory(t *testing.T) {
 	service, err := os.ReadFile("../../deploy/systemd/" + unit)
 	must(t, err)
@@ -30,6 +30,19 @@ func TestAwaitsDirectory(t *testing.T) {
 	if awaits("/s") {
 		t.Error("a socket in an existing directory is not tried")
 	}
+}
+
+func TestCreateAwaitedDirectory(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "run")
+	must(t, createAwaitedDirectory(api.Endpoint{Network: "unix", Address: dir + "-typo/s"}, dir))
+	if _, err := os.Stat(dir); !os.IsNotExist(err) {
+		t.Errorf("the directory was created for a socket elsewhere: %v", err)
+	}
+	socket := api.Endpoint{Network: "unix", Address: dir + "/s"}
+	must(t, createAwaitedDirectory(socket, dir))
+	listener, err := listen("http", socket)
+	must(t, err)
+	listener.Close()
 }
 
 // The unit's pinned hooks stay only for an agent that will read them. The notes of counters always stay.
