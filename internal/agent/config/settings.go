@@ -272,7 +272,7 @@ Give all members the same.`,
 		{
 			name: "forget-after", value: "DURATION", byDefault: phrase.Duration(node.DefaultForgetAfter), rare: true,
 			duration: &config.ForgetAfter, show: func(c *api.Config) { c.ForgetAfter = config.ForgetAfter.String() },
-			help: `a member dead for this long is not missed, and no delete waits for it (default {default});
+			help: `a member dead for this long is not expected back, and no delete waits for it (default {default});
 'mapgossip remove NODE' has the same effect at once`,
 			example: `#forget-after: {default}`,
 		},

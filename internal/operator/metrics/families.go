@@ -29,7 +29,7 @@ func stateFamilies() []family {
 			func(o *observed) float64 { return truth(o.Ready) })),
 		needsLoop(gauge("healthy", "1 if nothing needs a human (/healthz says what does).",
 			func(o *observed) float64 { return truth(o.Healthy) })),
-		needsLoop(gauge("in_sync", "1 if all members hold the same entries: this member is ready, every living one is in sync, none is missed, and no seed leads to another cluster.",
+		needsLoop(gauge("in_sync", "1 if all members hold the same entries: this member is ready, every living one is in sync, none is down and expected back, and no seed leads to another cluster.",
 			func(o *observed) float64 { return truth(o.InSync) })),
 		needsLoop(gauge("conflicts", "Node IDs and addresses that two members have.",
 			func(o *observed) float64 { return float64(len(o.Conflicts)) })),
