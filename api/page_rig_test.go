@@ -27,7 +27,6 @@ import (
 	"github.com/chromedp/chromedp"
 
 	"github.com/mapgossip/mapgossip/api/fake"
-	"github.com/mapgossip/mapgossip/internal/operator/overview"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/node/status"
 )
@@ -80,7 +79,7 @@ func (a *agentFake) handler() http.Handler {
 	mux.HandleFunc("/v1/status", func(w http.ResponseWriter, _ *http.Request) { answer(w, http.StatusOK, a.tell()) })
 	mux.HandleFunc("/v1/overview", func(w http.ResponseWriter, r *http.Request) {
 		s := a.tell()
-		answer(w, http.StatusOK, overview.Of(s, r.URL.Query()["member"]))
+		answer(w, http.StatusOK, overviewOf(s, r.URL.Query()["member"]))
 	})
 	mux.HandleFunc("/v1/convergence", func(w http.ResponseWriter, r *http.Request) {
 		a.noteAsked(r.URL.Query()["member"])

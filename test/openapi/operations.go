@@ -5,7 +5,6 @@ import (
 
 	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/internal/operator/inspect"
-	"github.com/mapgossip/mapgossip/internal/operator/overview"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/node/status"
 )
@@ -133,7 +132,7 @@ func operations() map[string]operation {
 		"/v1/members": {id: "listMembers", summary: "The members of the cluster.", answer: object(api.Members{})},
 		"/v1/convergence": {id: "getConvergence", summary: "What each member says of its maps and of the other members.", answer: object(api.Views{}),
 			query: []parameter{{"member", repeated, "Ask only these members: at most 64."}, {"rows", number, "Each member lists only the named members, and this number of others."}}},
-		"/v1/overview": {id: "getOverview", summary: "The status, with only the names of members that are like a listed one.", answer: object(overview.Overview{}),
+		"/v1/overview": {id: "getOverview", summary: "The status, with only the names of members that are like a listed one.", answer: object(api.Overview{}),
 			query: []parameter{{"member", repeated, "List these members in any case."}}},
 		"/v1/config": {id: "getConfig", summary: "The settings in force.", answer: object(api.Config{})},
 		"/v1/rehearsal": {id: "rehearse", summary: "What this host would do if another member died now.", answer: object(api.Rehearsals{}),

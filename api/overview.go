@@ -1,6 +1,4 @@
-// Package overview shortens the status of a large cluster for a client that polls it, such as the web
-// page. Most members are alike, so a few of each kind are listed in full, and the others by name.
-package overview
+package api
 
 import (
 	"fmt"
@@ -15,7 +13,9 @@ import (
 // names no more than that (phrase.Some).
 const listedPerKind = 3
 
-// Overview answers /v1/overview. The JSON names are a contract.
+// Overview answers /v1/overview. It shortens the status of a large cluster for a client that polls it,
+// such as the web page. Most members are alike, so a few of each kind are listed in full, and the others
+// by name.
 type Overview struct {
 	status.Status
 	Alike []Alike `json:"alike"` // Alike has all members that Members leaves out.
@@ -29,9 +29,9 @@ type Alike struct {
 	Nodes []string `json:"nodes"`
 }
 
-// Of returns the overview of a status. It lists the named members in any case, with
+// overviewOf returns the overview of a status. It lists the named members in any case, with
 // their own advice. A small cluster's overview has the whole status.
-func Of(s status.Status, named []string) Overview {
+func overviewOf(s status.Status, named []string) Overview {
 	o := Overview{Status: s, Alike: []Alike{}}
 	if len(s.Members) <= finding.MaxUngrouped {
 		return o
@@ -54,7 +54,7 @@ func groupMembers(members []status.Member, named []string) (listed []status.Memb
 	places := make(map[place]int)      // places has indexes in alike.
 	alike = []Alike{}
 	for _, m := range members {
-		kind := kindOf(m)
+		kind := kindOfMember(m)
 		if len(examples[kind]) < listedPerKind || slices.Contains(named, m.Node) {
 			examples[kind] = append(examples[kind], len(listed))
 			listed = append(listed, m)
@@ -72,8 +72,8 @@ func groupMembers(members []status.Member, named []string) (listed []status.Memb
 	return listed, alike
 }
 
-// kindOf returns the same text for members that are alike.
-func kindOf(m status.Member) string {
+// kindOfMember returns the same text for members that are alike.
+func kindOfMember(m status.Member) string {
 	var kind strings.Builder
 	fmt.Fprintln(&kind, m.Role, finding.Likeness(m))
 	for _, room := range m.Room {

@@ -1,4 +1,4 @@
-package overview
+package api
 
 import (
 	"encoding/json"
@@ -12,19 +12,19 @@ import (
 	"github.com/mapgossip/mapgossip/node/status"
 )
 
-func overviewOf(s status.Status, named ...string) Overview {
-	return Of(fake.Judged(s), named)
+func judgedOverview(s status.Status, named ...string) Overview {
+	return overviewOf(fake.Judged(s), named)
 }
 
-func TestSmallClusterIsWhole(t *testing.T) {
+func TestOverviewOfSmallClusterIsWhole(t *testing.T) {
 	s := fake.Large(finding.MaxUngrouped)
-	if o := overviewOf(s); !reflect.DeepEqual(o.Status, fake.Judged(s)) || len(o.Alike) > 0 {
+	if o := judgedOverview(s); !reflect.DeepEqual(o.Status, fake.Judged(s)) || len(o.Alike) > 0 {
 		t.Errorf("the overview differs from the status: %+v", o)
 	}
 }
 
 // Each member appears once, with its true state, verdict and zone.
-func TestNoMemberIsLostOrMisjudged(t *testing.T) {
+func TestOverviewLosesAndMisjudgesNoMember(t *testing.T) {
 	type summary struct {
 		state, zone string
 		inSync      bool
@@ -32,7 +32,7 @@ func TestNoMemberIsLostOrMisjudged(t *testing.T) {
 	}
 	s := fake.Large(5000)
 	s.Members[4000].Lacks = []string{"flows"}
-	o, got := overviewOf(s), make(map[string][]summary)
+	o, got := judgedOverview(s), make(map[string][]summary)
 	for _, m := range o.Members {
 		got[m.Node] = append(got[m.Node], summary{m.State, m.Zone, m.InSync, len(m.Lacks)})
 	}
@@ -49,9 +49,9 @@ func TestNoMemberIsLostOrMisjudged(t *testing.T) {
 	}
 }
 
-func TestOnlyNamesGrowWithTheCluster(t *testing.T) {
+func TestOverviewGrowsOnlyByNames(t *testing.T) {
 	bytesWithoutNames := func(size int) int {
-		o := overviewOf(fake.Large(size))
+		o := judgedOverview(fake.Large(size))
 		for i := range o.Alike {
 			o.Alike[i].Nodes = nil
 		}
@@ -67,9 +67,9 @@ func TestOnlyNamesGrowWithTheCluster(t *testing.T) {
 	}
 }
 
-func TestNamedMemberIsListedWithItsAdvice(t *testing.T) {
+func TestOverviewListsNamedMemberWithItsAdvice(t *testing.T) {
 	s := fake.Large(5000)
-	o := overviewOf(s, "lb-4998", "nobody")
+	o := judgedOverview(s, "lb-4998", "nobody")
 	if !slices.ContainsFunc(o.Members, func(m status.Member) bool { return reflect.DeepEqual(m, s.Members[4997]) }) {
 		t.Error("lb-4998 is not listed")
 	}

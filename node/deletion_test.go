@@ -1,4 +1,4 @@
-package deletion
+package node
 
 import (
 	"fmt"
@@ -8,23 +8,23 @@ import (
 	"github.com/mapgossip/mapgossip/node/option"
 )
 
-// TestReportIsStable holds the texts that members of different releases compare.
-func TestReportIsStable(t *testing.T) {
+// TestDeletionReportIsStable holds the texts that members of different releases compare.
+func TestDeletionReportIsStable(t *testing.T) {
 	for want, o := range map[string]option.MapOptions{
 		"defaults": {Deletes: option.DeletesAll, Evict: option.EvictLocal, Direction: option.DirectionBoth, Events: option.EventsAll, Refresh: time.Second},
 		"expire=1h0m0s,idle-timeout=30m0s,timer=45s,deletes=newest,evict=delete": {
 			Expire: time.Hour, IdleTimeout: 30 * time.Minute, Timer: 45 * time.Second, Deletes: option.DeletesNewest, Evict: option.EvictDelete},
 		"expire=*,idle-timeout=*,timer=*,deletes=*": {Direction: option.DirectionSend},
 	} {
-		if got := Report(o); got != want {
+		if got := deletionReport(o); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
 }
 
-// TestDifferences checks which differences are named. Hosts that cannot have an option do
+// TestDeletionDifferences checks which differences are named. Hosts that cannot have an option do
 // not differ in it.
-func TestDifferences(t *testing.T) {
+func TestDeletionDifferences(t *testing.T) {
 	owned := option.MapOptions{IdleTimeout: time.Hour, Deletes: option.DeletesNewest}
 	for _, test := range []struct {
 		hosts []option.MapOptions
@@ -41,20 +41,20 @@ func TestDifferences(t *testing.T) {
 	} {
 		reports := make(map[string][]string)
 		for i, o := range test.hosts {
-			reports[Report(o)] = append(reports[Report(o)], fmt.Sprint("h", i))
+			reports[deletionReport(o)] = append(reports[deletionReport(o)], fmt.Sprint("h", i))
 		}
-		if got := Differences(reports); got != test.want {
+		if got := deletionDifferences(reports); got != test.want {
 			t.Errorf("%q: got %q, want %q", reports, got, test.want)
 		}
 	}
 }
 
-// FuzzDifferences checks that an option of a later release causes no difference.
-func FuzzDifferences(f *testing.F) {
+// FuzzDeletionDifferences checks that an option of a later release causes no difference.
+func FuzzDeletionDifferences(f *testing.F) {
 	f.Add("expire=1h0m0s,deletes=*")
-	f.Add(allDefaults)
+	f.Add(deletionDefaults)
 	f.Fuzz(func(t *testing.T, text string) {
-		if got := Differences(map[string][]string{text: {"a"}, text + ",later=on": {"b"}}); got != "" {
+		if got := deletionDifferences(map[string][]string{text: {"a"}, text + ",later=on": {"b"}}); got != "" {
 			t.Errorf("%q: %s", text, got)
 		}
 	})

@@ -1,9 +1,4 @@
-// Package deletion compares the options by which one host deletes entries on all hosts, such as
-// expire. Members send each other the text from [Report], and [Differences] compares these texts.
-//
-// The text is part of the protocol: NAME=VALUE for each option that is not at its default, joined by
-// commas.
-package deletion
+package node
 
 import (
 	"cmp"
@@ -16,9 +11,15 @@ import (
 	"github.com/mapgossip/mapgossip/node/option"
 )
 
+// Members compare the options by which one host deletes entries on all hosts, such as expire. They send
+// each other the text from deletionReport, and deletionDifferences compares these texts.
+//
+// The text is part of the protocol: NAME=VALUE for each option that is not at its default, joined by
+// commas.
+
 const (
-	allDefaults = "defaults" // allDefaults replaces the empty text, which means that a member does not report.
-	exempt      = "*"        // exempt is the value of an option that direction or events rules out on a host.
+	deletionDefaults = "defaults" // deletionDefaults replaces the empty text, which means that a member does not report.
+	deletionExempt   = "*"        // deletionExempt is the value of an option that direction or events rules out on a host.
 )
 
 // deletionOption is an option that decides what a host deletes on all hosts.
@@ -47,27 +48,27 @@ func deletionOptions(o option.MapOptions) [5]deletionOption {
 	}
 }
 
-// Report returns the text in which a member reports the options that delete. It is never empty.
-func Report(o option.MapOptions) string {
+// deletionReport returns the text in which a member reports the options that delete. It is never empty.
+func deletionReport(o option.MapOptions) string {
 	var items []string
 	for _, d := range deletionOptions(o) {
 		if d.ruledOut {
-			items = append(items, d.name+"="+exempt)
+			items = append(items, d.name+"="+deletionExempt)
 		} else if d.value != "" && d.value != d.byDefault {
 			items = append(items, d.name+"="+d.value)
 		}
 	}
-	return cmp.Or(strings.Join(items, ","), allDefaults)
+	return cmp.Or(strings.Join(items, ","), deletionDefaults)
 }
 
-// Differences says in words in which options members differ, or returns "". reports has the
-// node IDs by their text from Report. Options of a later release are ignored.
-func Differences(reports map[string][]string) string {
+// deletionDifferences says in words in which options members differ, or returns "". reports has the
+// node IDs by their text from deletionReport. Options of a later release are ignored.
+func deletionDifferences(reports map[string][]string) string {
 	var differences []string
 	for _, d := range deletionOptions(option.MapOptions{}) {
 		nodes := make(map[string][]string) // nodes has the node IDs by value.
 		for text, reporters := range reports {
-			if value := d.valueIn(text); value != exempt {
+			if value := d.valueIn(text); value != deletionExempt {
 				nodes[value] = append(nodes[value], reporters...)
 			}
 		}
@@ -88,7 +89,7 @@ func Differences(reports map[string][]string) string {
 	return strings.Join(differences, "; ")
 }
 
-// valueIn returns the value of the option in a text from Report, as people write it.
+// valueIn returns the value of the option in a text from deletionReport, as people write it.
 func (d deletionOption) valueIn(text string) string {
 	for item := range strings.SplitSeq(text, ",") {
 		if value, is := strings.CutPrefix(item, d.name+"="); is {
