@@ -61,12 +61,12 @@ func (c *converter) fail(path string, err error) {
 // value writes v into m, whose offset counts from the start of the whole type.
 func (c *converter) value(v *printed, m member, path string) {
 	switch l := m.layout; {
-	case v.word == "-": // The kernel's own data has no content.
-	case v.opening == '{' && l.isAggregate():
+	case v.word == kernelWord:
+	case v.kind == printedStruct && l.isAggregate():
 		c.members(v, m, path)
-	case v.opening == '[' && l.Kind == Array:
+	case v.kind == printedArray && l.Kind == Array:
 		c.elements(v, m, path)
-	case v.opening != 0:
+	case v.kind != printedWord:
 		c.fail(path, fmt.Errorf("it had several parts, and is of type %s now", cmp.Or(l.Type, l.Kind)))
 	default:
 		if err := c.word(v.word, m); err != nil {
@@ -83,7 +83,7 @@ func (c *converter) members(v *printed, of member, path string) {
 		path := strings.TrimPrefix(path+"."+part.name, ".")
 		if at := slices.IndexFunc(members, func(m member) bool { return m.name == part.name && m.within(c.Bytes) }); at >= 0 {
 			c.value(part, members[at], path)
-		} else if part.word != "-" {
+		} else if part.word != kernelWord {
 			c.Gone = append(c.Gone, path)
 		}
 	}
