@@ -118,7 +118,8 @@ func (r *Reader) call(s *state, ins Instruction) {
 	default:
 		result.from = r.sets.number(source{origin: fromHost}, len(lanes{}))
 		r.escape(s, a[1:], result.from[0])
-		if bytes, known := length(a[2], 0); known && to.isExact() && to.kind == stackPointer && has("probe_read", "copy_from_user", "get_current_comm") {
+		isStackBuffer := to.isExact() && to.kind == stackPointer
+		if bytes, known := length(a[2], 0); known && isStackBuffer && has("probe_read", "copy_from_user", "get_current_comm") {
 			r.store(s, to, 0, unknown, slices.Repeat([]set{result.from[0]}, bytes)) // These fill their buffer even if they fail.
 		}
 	}
@@ -213,7 +214,9 @@ func (r *Reader) escape(s *state, arguments []operand, written set) {
 		if p.kind == stackPointer {
 			bytes = -p.at
 		}
-		if p.at == nowhere || bytes <= 0 || bytes > math.MaxUint16 || p.kind != stackPointer && p.kind != valuePointer {
+		isBuffer := p.kind == stackPointer || p.kind == valuePointer
+		hasKnownExtent := p.at != nowhere && bytes > 0 && bytes <= math.MaxUint16
+		if !isBuffer || !hasKnownExtent {
 			continue
 		}
 		likelyWritten := len(lanes{})

@@ -51,7 +51,8 @@ func (r *Reader) flagBits(counter Member) int {
 	}
 	for o := range r.operations {
 		// Compilers load only the byte that a mask needs.
-		if o.isMask && o.At == counter.At && o.within(counter) && o.constant < 1<<steady {
+		masksLowestBytes := o.isMask && o.At == counter.At && o.within(counter)
+		if masksLowestBytes && o.constant < 1<<steady {
 			return steady
 		}
 	}

@@ -97,16 +97,21 @@ func (g *graph) brings(s source, into uint32, settled bool) (facts []fact) {
 	}
 	for _, f := range held {
 		isTime := f.does == StoresClock || f.does == StoresEnd || f.does == MayBeTime
+		isScaledBetweenMaps := s.origin == fromMap && s.by != 1
+		isRescaled := s.by == 0 || isScaledBetweenMaps
+		isAltered := s.mixed || s.summed || isRescaled
+		isUnitLost := s.by == 0 || (s.by != 1 && f.scaled)
+		isUnclear := f.does == MayBeTime || s.less != place{} || isUnitLost
 		switch {
 		case f.does == StoresUnknown:
-		case f.does == StoresInterface && (s.mixed || s.summed || s.by == 0 || s.origin == fromMap && s.by != 1):
+		case f.does == StoresInterface && isAltered:
 			f = fact{does: StoresUnknown}
 		case s.mixed, f.does == StoresOther && (s.summed || s.lost): // such as what is added to a time
 			continue
 		case f.does == StoresOther, f.does == configured:
-		case isTime && s.less != place{} && (!settled || g.isTime(s.less) || s.less.of == into): // an age
+		case isTime && g.isAge(s, into, settled):
 			continue
-		case isTime && (f.does == MayBeTime || s.less != place{} || s.by == 0 || s.by != 1 && f.scaled):
+		case isTime && isUnclear:
 			f = fact{does: MayBeTime}
 		default:
 			f.by *= s.by
@@ -119,6 +124,14 @@ func (g *graph) brings(s source, into uint32, settled bool) (facts []fact) {
 		facts = append(facts, f)
 	}
 	return facts
+}
+
+// isAge reports whether what was subtracted from a source may be a time, so that a time becomes an age.
+func (g *graph) isAge(s source, into uint32, settled bool) bool {
+	if s.less == (place{}) {
+		return false
+	}
+	return !settled || g.isTime(s.less) || s.less.of == into
 }
 
 // passBack notes that a source has the uses of what it reaches.
@@ -146,11 +159,13 @@ func (g *graph) passBack(s source, uses ...fact) {
 // meet notes that a byte is what it is compared with.
 func (g *graph) meet(m meeting, settled bool) {
 	for _, f := range g.brings(m.with, 0, settled) {
+		isOnlyMember := m.beside == place{} && m.of.less == place{}
+		hasClearUnit := f.does != MayBeTime && m.of.by != 0
 		switch {
 		case f.does == StoresInterface && m.compares:
 			g.passBack(m.of, fact{does: IsInterface, by: f.by})
 		case f.does != StoresClock && f.does != StoresEnd && f.does != MayBeTime, !settled, g.isTime(m.beside):
-		case m.compares && f.does != MayBeTime && m.of.by != 0 && m.beside == place{} && m.of.less == place{}:
+		case m.compares && hasClearUnit && isOnlyMember:
 			g.add(g.use, m.of.place, fact{does: ComparesClock, jiffies: f.jiffies, by: f.by / m.of.by, shifted: f.shifted || m.of.shifted})
 		default:
 			g.add(g.use, m.of.place, fact{does: MayBeTime})
@@ -242,7 +257,9 @@ func (r *Reader) flowUses() (all []Use) {
 			continue
 		}
 		g.add(stored[f.to.store], to, g.brings(f.from, to.of, true)...)
-		if queue := r.shapes[f.from.of]; f.from.origin == fromMap && queue.ValueBytes > 0 && queue.KeyBytes == 0 && !queue.Outer && queue.ID != to.of {
+		queue := r.shapes[f.from.of]
+		isQueue := queue.ValueBytes > 0 && queue.KeyBytes == 0 && !queue.Outer
+		if f.from.origin == fromMap && isQueue && queue.ID != to.of {
 			g.add(stored[f.to.store], to, fact{does: Copies, table: queue.ID})
 		}
 	}
@@ -253,13 +270,26 @@ func (r *Reader) flowUses() (all []Use) {
 	}
 	all = slices.Concat(all, r.runs(numbers[false], false), r.runs(numbers[true], true), r.inert(g))
 	for p, facts := range g.use {
-		g.use[p] = slices.DeleteFunc(facts, func(f fact) bool {
-			return f.does == MayBeTime && g.isTime(p) || f.does == InTurn && g.written[p] || f.does == IsInterface && p.key ||
-				f.does == MakesKeys && (p.key || !g.written[p] || r.shapes[p.of].Slots == 0) ||
-				f.does == Escapes && !has(g.holds[p], configured) // what it holds is known
-		})
+		g.use[p] = slices.DeleteFunc(facts, func(f fact) bool { return r.isIgnorable(g, p, f) })
 	}
 	return append(all, r.runs(g.use, false)...)
+}
+
+// isIgnorable reports whether a use of a byte says nothing, given all that is known of the byte.
+func (r *Reader) isIgnorable(g *graph, p place, f fact) bool {
+	switch f.does {
+	case MayBeTime:
+		return g.isTime(p)
+	case InTurn:
+		return g.written[p]
+	case IsInterface:
+		return p.key
+	case MakesKeys:
+		return p.key || !g.written[p] || r.shapes[p.of].Slots == 0
+	case Escapes:
+		return !has(g.holds[p], configured) // What the byte holds is known.
+	}
+	return false
 }
 
 // takeNumbers moves the times and interfaces of a store from its facts to numbers, and gives
@@ -294,11 +324,14 @@ func (r *Reader) runs(facts map[place][]fact, inPlace bool) (all []Use) {
 	}
 	for p, known := range facts {
 		for _, f := range known {
-			if f.does >= decides || p.of == inContext || p.at == presence || at(p, f, -1) {
+			isUse := f.does != decides && f.does != configured
+			isInElement := p.of != inContext && p.at != presence
+			if !isUse || !isInElement || at(p, f, -1) {
 				continue
 			}
 			u := Use{Member: Member{p.of, p.key, p.at, 1}, Does: f.does, InPlace: inPlace}
-			for p.at >= 0 && at(p, f, u.Bytes) && (f.by == 0 || u.Bytes < 8) {
+			mayGrow := func() bool { return f.by == 0 || u.Bytes < 8 } // A number with a unit has at most 8 bytes.
+			for p.at >= 0 && at(p, f, u.Bytes) && mayGrow() {
 				u.Bytes++
 			}
 			if f.by != 0 && u.Bytes > 4 { // a shift has made its upper bytes 0
@@ -339,11 +372,16 @@ func (r *Reader) inert(g *graph) (all []Use) {
 	affects := make(map[uint32]bool)
 	for p := range g.use {
 		m := r.shapes[p.of]
-		scratch := m.PerCPU && m.Slots > 0 && m.Slots <= mostScratch && (g.written[p] || g.written[place{of: p.of, at: anyWritten}] && p.at == anyRead)
-		affects[p.of] = affects[p.of] || !scratch && (m.Slots == 0 || p.at != presence)
+		isSmallPerCPUArray := m.PerCPU && m.Slots > 0 && m.Slots <= mostScratch
+		isWritten := g.written[p] || (g.written[place{of: p.of, at: anyWritten}] && p.at == anyRead)
+		scratch := isSmallPerCPUArray && isWritten
+		isArrayPresence := m.Slots != 0 && p.at == presence // An array has the same keys on all hosts.
+		affects[p.of] = affects[p.of] || (!scratch && !isArrayPresence)
 	}
 	for f := range r.flows {
-		if p := f.from.place; f.from.origin == fromMap && f.to.Bytes > 0 && p == f.to.place() && len(g.use[p]) > 0 {
+		p := f.from.place
+		keepsOldValue := f.from.origin == fromMap && f.to.Bytes > 0 && p == f.to.place()
+		if keepsOldValue && len(g.use[p]) > 0 {
 			affects[p.of] = true
 		}
 	}

@@ -80,7 +80,8 @@ func (r *Reader) pointer(p value) operand {
 
 // isExact reports whether v is a pointer into a stack or an element, and its offset is known.
 func (v value) isExact() bool {
-	return v.at != nowhere && (v.kind == stackPointer || v.kind == valuePointer || v.kind == keyPointer)
+	isInElement := v.kind == valuePointer || v.kind == keyPointer
+	return v.at != nowhere && (v.kind == stackPointer || isInElement)
 }
 
 // leadsTo returns the places in stacks and maps to which a pointer can lead. If to none, it leads
@@ -150,7 +151,7 @@ func (r *Reader) store(s *state, p operand, off int, v value, from []set) {
 		s.store(p.frame, at, len(from), v)
 		copy(s.bytes(p.frame, at, len(from)), from)
 		return
-	case p.isExact() && at >= 0 && (p.inner || !r.table(p.value).Outer):
+	case p.isExact() && at >= 0 && r.holdsData(p.value):
 		r.put(member{p.of, false, at, len(from)}, v, from, true)
 		return
 	case p.kind == kernelPointer && p.in != inEvent:
@@ -181,3 +182,6 @@ func (r *Reader) store(s *state, p operand, off int, v value, from []set) {
 		}
 	}
 }
+
+// holdsData reports whether a pointer belongs to a map whose values are data, and not inner maps.
+func (r *Reader) holdsData(p value) bool { return p.inner || !r.table(p).Outer }

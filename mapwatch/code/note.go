@@ -38,7 +38,8 @@ func (r *Reader) note(m member, does Doing, unit Unit, inPlace bool) {
 // noteTimeout notes that a time ends after so many ticks.
 func (r *Reader) noteTimeout(m member, ticks int64, unit Unit) {
 	const longest = 365 * 24 * time.Hour
-	if ticks <= 0 || unit.Jiffies || unit.By == 0 || uint64(ticks) > uint64(longest)/unit.By {
+	hasKnownUnit := !unit.Jiffies && unit.By != 0
+	if ticks <= 0 || !hasKnownUnit || uint64(ticks) > uint64(longest)/unit.By {
 		return
 	}
 	for _, m := range r.members(m) {
@@ -50,7 +51,8 @@ func (r *Reader) noteTimeout(m member, ticks int64, unit Unit) {
 func (r *Reader) noteTimer(timer, nanoseconds, flags value) {
 	var after time.Duration
 	nanoseconds = nanoseconds.atMost()
-	if nanoseconds.isConstant() && nanoseconds.n != some && flags.isConstant() && flags.n == 0 { // else it may be a moment (BPF_F_TIMER_ABS)
+	isRelative := flags.isConstant() && flags.n == 0 // Otherwise it may be a moment (BPF_F_TIMER_ABS).
+	if nanoseconds.isOneConstant() && isRelative {
 		after = time.Duration(nanoseconds.n)
 		if after <= 0 { // the program ends the element at once
 			return
@@ -94,6 +96,9 @@ func (r *Reader) put(m member, v value, sources []set, inPlace bool) {
 	if port := v.port(); port != 0 {
 		r.mark(m, mark{restart: restart{port, some}})
 	}
+	addsToOldValue := v.terms[0] == term{m, 1} && v.terms[1].sign == 0
+	isClockSum := v.clock == 1 && !v.loose && v.shift == 0
+	subtractsMember := v.terms[0].sign < 0 || v.terms[1].sign < 0
 	switch {
 	case v.restart.to != 0:
 		if v.isOneMember() && v.terms[0].member == m {
@@ -114,7 +119,7 @@ func (r *Reader) put(m member, v value, sources []set, inPlace bool) {
 		for _, l := range r.linked(from, m) {
 			r.links[l] = true
 		}
-	case v.clock == 0 && v.terms[0] == term{m, 1} && v.terms[1].sign == 0 && v.shift == 0: // m + something
+	case v.clock == 0 && addsToOldValue && v.shift == 0: // m + something
 		does := Adds
 		if v.n < 0 || v.lowers(m) {
 			does = Subtracts
@@ -136,7 +141,7 @@ func (r *Reader) put(m member, v value, sources []set, inPlace bool) {
 	case v.clock == 1 && v.terms[0] == term{m, 1} && v.terms[1].sign == 0: // a sum of moments is no moment
 		sources = slices.Repeat([]set{r.sets.mix(sources...)[0]}, len(sources))
 		r.read(v)
-	case v.clock != 1 || v.loose || v.shift > 0 || v.terms[0].sign < 0 || v.terms[1].sign < 0:
+	case !isClockSum || subtractsMember:
 		r.read(v)
 	case v.terms[0].sign == 0:
 		r.noteTimeout(m, v.atLeast().n, v.unit)

@@ -87,15 +87,18 @@ const mostScalings = 4
 
 // after returns what a change makes of s, if anything.
 func (s source) after(c change) (_ source, stays bool) {
+	addsConstant := c.does == sums && c.by != 0
+	isFollowed := !s.lost && s.scalings < mostScalings
+	onlyInfluences := s.mixed || c.does == mixes || c.does == touches
 	switch {
 	case c.does == shifts:
 		s.shifted = s.origin == fromClock || s.carried()
-	case s.origin >= toElement && c.does == sums && c.by != 0 && !s.lost && s.scalings < mostScalings:
+	case s.origin >= toElement && addsConstant && isFollowed:
 		s.off += int(c.by)
 		s.scalings++
 	case s.origin >= toElement:
 		return source{origin: s.origin, place: s.place, frame: s.frame, lost: true}, c.does != touches
-	case s.origin == fromMap && (s.mixed || c.does == mixes || c.does == touches):
+	case s.origin == fromMap && onlyInfluences:
 		return source{origin: fromMap, place: s.place, mixed: true}, true
 	case c.does == touches, s.origin == fromPacket && c.does != scales:
 		return s, false
@@ -260,8 +263,10 @@ func (t *sets) mix(all ...set) lanes {
 func (t *sets) calculate(a, b lanes, operand value, ins Instruction) (l lanes) {
 	op := asm.ALUOp(ins.Op & opMask)
 	n := operand.n
-	fixed := operand.isConstant() && operand.n != some
+	fixed := operand.isOneConstant()
 	each, shift := change{does: scales}, 0 // what becomes of the bytes of a, and how far they move down
+	multipliesOrDivides := op == asm.Div || op == asm.Mul
+	isShiftWidth := fixed && n >= 0 && n < 64
 	switch {
 	case op == asm.Mov:
 		return b
@@ -294,15 +299,15 @@ func (t *sets) calculate(a, b lanes, operand value, ins Instruction) (l lanes) {
 		case len(less) > 0: // an age
 			return t.mix(append(a[:], b[:]...)...)
 		}
-	case (op == asm.Div || op == asm.Mul) && (!fixed || n <= 0):
+	case multipliesOrDivides && (!fixed || n <= 0):
 	case op == asm.Div:
 		each.by = float64(n)
 	case op == asm.Mul:
 		each.by = 1 / float64(n)
-	case (op == asm.RSh || op == asm.ArSh) && fixed && n >= 0 && n < 64:
+	case (op == asm.RSh || op == asm.ArSh) && isShiftWidth:
 		each.by = float64(int(1) << (n % 8))
 		shift = int(n / 8)
-	case op == asm.LSh && fixed && n >= 0 && n < 64:
+	case op == asm.LSh && isShiftWidth:
 		each.by = 1 / float64(int(1)<<(n%8))
 		shift = -int(n / 8)
 	default:

@@ -52,7 +52,10 @@ type Instruction struct {
 func IsBlinded(all []Instruction) bool {
 	const hidden, move, xor = 11, uint8(asm.Mov), uint8(asm.Xor)
 	for i := 1; i < len(all); i++ {
-		if a, b := all[i-1], all[i]; a.Dst >= hidden && b.Dst == a.Dst && a.Op&^7 == move && b.Op&^7 == xor {
+		a, b := all[i-1], all[i]
+		setsHidden := a.Dst >= hidden && a.Op&^7 == move
+		unblinds := b.Dst == a.Dst && b.Op&^7 == xor
+		if setsHidden && unblinds {
 			return true
 		}
 	}

@@ -209,7 +209,8 @@ func (r *Reader) run(entry int, s *state) (end *state) {
 			default:
 				r.compare(s, ins)
 				pointer := s.operand(ins.Dst)
-				null := ins.Imm == 0 && ins.Op&register == 0 && class == asm.JumpClass && pointer.kind != number
+				comparesWithZero := ins.Imm == 0 && ins.Op&register == 0 && class == asm.JumpClass
+				null := comparesWithZero && pointer.kind != number
 				if null && op == asm.JEq {
 					s.set(ins.Dst, operand{})
 				}
@@ -311,7 +312,7 @@ func (r *Reader) step(s *state, ins Instruction, pc int) {
 			s.from[ins.Dst] = r.sets.constant(v.n)
 		}
 	case asm.LdXClass:
-		if array := s.registers[1]; array.kind == mapPointer && r.isIndex(pc) && (array.inner || !r.table(array).Outer) {
+		if array := s.registers[1]; array.kind == mapPointer && r.isIndex(pc) && r.holdsData(array) {
 			r.pass(s, src, member{of: array.of, key: true, bytes: bytes})
 		}
 		s.set(ins.Dst, r.fetch(s, src, int(ins.Off), bytes))
@@ -352,15 +353,22 @@ func (r *Reader) fetch(s *state, p operand, off, bytes int) (got operand) {
 // isIndex reports whether an instruction loads the key of an array: with this one and the one
 // before, the kernel begins what it puts in place of a look-up (array_map_gen_lookup).
 func (r *Reader) isIndex(pc int) bool {
-	return pc > 0 && r.Instructions[pc] == Instruction{Op: uint8(asm.LoadMemOp(asm.Word)), Src: 2} &&
-		r.Instructions[pc-1].Op == uint8(asm.Add.Op(asm.ImmSource)) && r.Instructions[pc-1].Dst == 1
+	if pc <= 0 {
+		return false
+	}
+	previous := r.Instructions[pc-1]
+	advancesToValues := previous.Op == uint8(asm.Add.Op(asm.ImmSource)) && previous.Dst == 1
+	loadsKey := r.Instructions[pc] == Instruction{Op: uint8(asm.LoadMemOp(asm.Word)), Src: 2}
+	return advancesToValues && loadsKey
 }
 
 // isJiffies reports whether an address leads to the jiffies: the kernel puts these two instructions in
 // place of a call of bpf_jiffies64.
 func (r *Reader) isJiffies(ins, after Instruction, address int64) bool {
-	return ins.Dst == 0 && ins.Src == 0 && address < 0 && after == Instruction{Op: uint8(asm.LoadMemOp(asm.DWord))} &&
-		(r.Jiffies == nil || r.Jiffies(uint64(address)))
+	loadsKernelAddress := ins.Dst == 0 && ins.Src == 0 && address < 0
+	dereferences := after == Instruction{Op: uint8(asm.LoadMemOp(asm.DWord))}
+	isInlinedLoad := loadsKernelAddress && dereferences
+	return isInlinedLoad && (r.Jiffies == nil || r.Jiffies(uint64(address)))
 }
 
 // wide returns a constant of 8 bytes.
@@ -409,7 +417,8 @@ func (r *Reader) calculate(dst, src value, ins Instruction) value {
 	case asm.Neg:
 		return constant(0).plus(dst, -1)
 	case asm.Div:
-		if src.isConstant() && src.n > 0 && src.n != some && ins.Off == 0 {
+		isUnsigned := ins.Off == 0
+		if src.isOneConstant() && src.n > 0 && isUnsigned {
 			return dst.divided(uint64(src.n))
 		}
 	case asm.RSh, asm.ArSh:
@@ -440,7 +449,8 @@ func (r *Reader) calculate(dst, src value, ins Instruction) value {
 func (r *Reader) load(s *state, from value, off, bytes int) value {
 	at := from.at + off
 	if from.at == nowhere {
-		if from.kind == valuePointer && from.n > 0 && off == 0 && bytes == 8 { // compilers choose between the addresses of constants
+		pointsToConstant := from.kind == valuePointer && from.n > 0
+		if pointsToConstant && off == 0 && bytes == 8 { // compilers choose between the addresses of constants
 			return value{n: from.n, least: from.least, most: from.most}
 		}
 		return unknown
@@ -454,7 +464,10 @@ func (r *Reader) load(s *state, from value, off, bytes int) value {
 		if r.table(from).Outer && !from.inner {
 			return value{kind: mapPointer, of: from.of, inner: true}
 		}
-		if all := r.table(from).Constants; from.of&(from.of-1) == 0 && at >= 0 && at+bytes <= len(all) && strings.Trim(all[at:][:bytes], "\x00") != "" {
+		all := r.table(from).Constants
+		isOneMap := from.of&(from.of-1) == 0
+		isConstant := isOneMap && at >= 0 && at+bytes <= len(all)
+		if isConstant && strings.Trim(all[at:][:bytes], "\x00") != "" {
 			return constantIn([]byte(all[at:][:bytes])) // but not 0, which would turn an end into the clock
 		}
 		return loaded(member{from.of, false, at, bytes})

@@ -44,6 +44,7 @@ func (v value) orRestart(o value) (_ value, is bool) {
 	if v.port() != 0 {
 		v, o = o, v
 	}
+	isSameSum := o.terms == v.terms && o.isOneMember() && o.n == v.n
 	switch {
 	case !v.isOneMember():
 	case o.port() != 0 && v.restart.to == 0:
@@ -51,7 +52,7 @@ func (v value) orRestart(o value) (_ value, is bool) {
 		return v, true
 	case o.port() != 0:
 		return v, o.port() == v.restart.to
-	case o.terms == v.terms && o.isOneMember() && o.n == v.n && (v.restart.to == 0 || o.restart.to == 0):
+	case isSameSum && (v.restart.to == 0 || o.restart.to == 0):
 		if v.restart.to == 0 {
 			return o, true
 		}
@@ -79,7 +80,8 @@ func (r *Reader) markCompared(a, b value, op asm.JumpOp) {
 	if swapped {
 		a, b = b, a
 	}
-	if !a.isOneMember() || a.n == some || !b.isConstant() || b.n == some {
+	hasKnownStep := a.isOneMember() && a.n != some
+	if !hasKnownStep || !b.isOneConstant() {
 		return
 	}
 	below := b.n // the last number on the lower side
@@ -149,12 +151,14 @@ const portBytes = 2
 // element, and set back to another one.
 func (r *Reader) blocks() (all []Use) {
 	for l := range r.links {
-		if l.from.Map != l.to.Map || l.from.Key || l.from.Bytes != portBytes || !r.stores(l.to, Adds) {
+		copiesOwnPort := l.from.Map == l.to.Map && !l.from.Key && l.from.Bytes == portBytes
+		if !copiesOwnPort || !r.stores(l.to, Adds) {
 			continue
 		}
 		var lasts []Member
 		for end := range r.ends {
-			if end.from.within(l.to) && !end.to.Key && end.to != l.from && !slices.Contains(lasts, end.to) {
+			comparesWithOtherPort := end.from.within(l.to) && !end.to.Key && end.to != l.from
+			if comparesWithOtherPort && !slices.Contains(lasts, end.to) {
 				lasts = append(lasts, end.to)
 			}
 		}
@@ -169,7 +173,10 @@ func (r *Reader) blocks() (all []Use) {
 func (r *Reader) ports() (all []Use) {
 	copied := make(map[[2]place]bool)
 	for f := range r.flows {
-		if s, queue := f.from, r.shapes[f.from.of]; s.carried() && s.by == 1 && !s.summed && f.to.Key && queue.KeyBytes == 0 && queue.ValueBytes == 2 {
+		s, queue := f.from, r.shapes[f.from.of]
+		isUnchanged := s.carried() && s.by == 1 && !s.summed
+		isPortQueue := queue.KeyBytes == 0 && queue.ValueBytes == 2
+		if isUnchanged && isPortQueue && f.to.Key {
 			copied[[2]place{s.place, f.to.place()}] = true
 		}
 	}

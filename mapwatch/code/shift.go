@@ -15,7 +15,8 @@ const longestShift = 30 * 365 * 24 * time.Hour
 
 // isFarFromClock reports whether v is the clock and a constant that can be no timeout.
 func (v value) isFarFromClock() bool {
-	return v.clock != 0 && v.n != some && !v.unit.Jiffies && math.Abs(float64(v.n))*float64(v.unit.By) > float64(longestShift)
+	isKnownInNanoseconds := v.n != some && !v.unit.Jiffies
+	return v.clock != 0 && isKnownInNanoseconds && math.Abs(float64(v.n))*float64(v.unit.By) > float64(longestShift)
 }
 
 // shifted returns the lanes of the sum or difference of a and b. They are marked unless one of the two

@@ -63,7 +63,8 @@ func (v value) isNegative() bool {
 func (v value) lowers(m member) bool {
 	rest := v.with(term{m, -1})
 	hasMember := v.terms[0] == term{m, 1} || v.terms[1] == term{m, 1}
-	return hasMember && v.shift == 0 && !rest.isConstant() && rest.isNegative()
+	subtractsVariable := !rest.isConstant() && rest.isNegative()
+	return hasMember && v.shift == 0 && subtractsVariable
 }
 
 // signAfter returns the sign of the result of an instruction that calculates.

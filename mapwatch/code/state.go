@@ -61,7 +61,9 @@ func (s *state) join(o *state, t *sets) (less bool) {
 	}
 	for i, v := range s.registers {
 		unite(s.from[i][:], o.from[i][:])
-		if w := o.registers[i]; v.kind == mapPointer && w.kind == mapPointer && v.of != w.of && s.branch == o.branch { // the jump chose the map
+		w := o.registers[i]
+		areDifferentMaps := v.kind == mapPointer && w.kind == mapPointer && v.of != w.of
+		if areDifferentMaps && s.branch == o.branch { // the jump chose the map
 			unite(s.from[i][:1], []set{s.branch})
 		}
 		s.registers[i] = v.or(o.registers[i])

@@ -17,7 +17,8 @@ type Member struct {
 
 // within reports whether all of m is in o.
 func (m Member) within(o Member) bool {
-	return m.Map == o.Map && m.Key == o.Key && m.At >= o.At && m.At+m.Bytes <= o.At+o.Bytes
+	isSamePart := m.Map == o.Map && m.Key == o.Key
+	return isSamePart && m.At >= o.At && m.At+m.Bytes <= o.At+o.Bytes
 }
 
 // Unit is what a program has made of a clock.
@@ -26,7 +27,7 @@ type Unit struct {
 	By      uint64 // divided by this
 }
 
-// Doing is something that programs do with a Member.
+// Doing is something that programs do with a Member. The order of its values only sorts the uses.
 type Doing uint8
 
 const (
@@ -58,6 +59,22 @@ const (
 	Accumulates                      // adds the clock, an age or another member to it. The result need not be a counter
 )
 
+// Stores reports whether programs replace the member with something that the analysis has traced.
+// That excludes StoresUnknown.
+func (d Doing) Stores() bool {
+	switch d {
+	case StoresClock, StoresEnd, StoresNever, StoresInterface, StoresOther:
+		return true
+	}
+	return false
+}
+
+// Counts reports whether programs count the member up or down.
+func (d Doing) Counts() bool { return d == Adds || d == Subtracts }
+
+// Writes reports whether programs store in the member, or count in it.
+func (d Doing) Writes() bool { return d.Stores() || d.Counts() }
+
 // Affects reports whether the content of a map may change what happens to a packet. It is true
 // unless uses prove the opposite.
 func Affects(uses []Use, id uint32) bool {
@@ -66,7 +83,10 @@ func Affects(uses []Use, id uint32) bool {
 
 // Writes reports whether programs insert elements into a map, or change them.
 func Writes(uses []Use, id uint32) bool {
-	return slices.ContainsFunc(uses, func(u Use) bool { return u.Map == id && (u.Does == Inserts || !u.Key && u.Does <= Subtracts) })
+	return slices.ContainsFunc(uses, func(u Use) bool {
+		writesValue := !u.Key && u.Does.Writes()
+		return u.Map == id && (u.Does == Inserts || writesValue)
+	})
 }
 
 // Use is one way in which programs use a Member.
@@ -107,7 +127,7 @@ func (r *Reader) Uses() []Use {
 		return u.Does == MayBeTime && slices.ContainsFunc(known, func(o Use) bool { return u.within(o.Member) })
 	})
 	for i, u := range all {
-		if u.Does == Adds || u.Does == Subtracts {
+		if u.Does.Counts() {
 			all[i].FlagBits = r.flagBits(u.Member)
 		}
 	}
@@ -150,7 +170,9 @@ func joined(links map[link]bool) (all []link) {
 			beside.Bytes = l.to.Bytes
 			behind.At = l.from.At
 			behind.Bytes = l.from.Bytes
-			if beside == l.to && behind == l.from && before.to.At-before.from.At == l.to.At-l.from.At && l.to.At <= end {
+			linksSameParts := beside == l.to && behind == l.from
+			hasSameDistance := before.to.At-before.from.At == l.to.At-l.from.At
+			if linksSameParts && hasSameDistance && l.to.At <= end {
 				bytes := max(end, l.to.At+l.to.Bytes) - before.to.At
 				before.from.Bytes = bytes
 				before.to.Bytes = bytes

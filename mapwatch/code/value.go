@@ -88,8 +88,12 @@ func (v value) isConstant() bool { return v == value{n: v.n, least: v.least, mos
 
 // isNever reports whether programs mean "never" by it.
 func (v value) isNever() bool {
-	return v.isConstant() && (v.n == 0 || v.n == -1 || v.n == math.MaxUint32)
+	isAllOnes := v.n == -1 || v.n == math.MaxUint32
+	return v.isConstant() && (v.n == 0 || isAllOnes)
 }
+
+// isOneConstant reports whether v is a constant, and the same one on all paths.
+func (v value) isOneConstant() bool { return v.isConstant() && v.n != some }
 
 // member returns the member that v is a copy of, or a zero one.
 func (v value) member() member {
@@ -122,7 +126,8 @@ func (v value) plus(o value, sign int) value {
 	case o.n == 0:
 	case v.n == some || o.n == some:
 		sum.n = some
-		sum.loose = sum.loose || sign < 0 || v.n < 0 || o.n < 0
+		mayBeNegative := sign < 0 || v.n < 0 || o.n < 0
+		sum.loose = sum.loose || mayBeNegative
 		sum.least, sum.most = max(v.least, o.least), 0
 		if v.n == 0 {
 			sum.most = o.most
@@ -137,7 +142,9 @@ func (v value) plus(o value, sign int) value {
 			sum = sum.with(t)
 		}
 	}
-	if sum.clock < -1 || sum.clock > 1 || sum.loose && sum.clock == 0 && sum.terms == [2]term{} {
+	hasClockTwice := sum.clock < -1 || sum.clock > 1
+	hasNothingKnown := sum.loose && sum.clock == 0 && sum.terms == [2]term{}
+	if hasClockTwice || hasNothingKnown {
 		return unknown
 	}
 	return sum
@@ -173,7 +180,7 @@ func (v value) moved(n value) value {
 		v.kind = valuePointer
 		v.at = 0
 	case v.kind == mapPointer:
-	case n.isConstant() && n.n != some && v.at != nowhere:
+	case n.isOneConstant() && v.at != nowhere:
 		v.at += int(n.n)
 	default:
 		v.at = nowhere
@@ -183,10 +190,12 @@ func (v value) moved(n value) value {
 
 // divided returns v / n.
 func (v value) divided(n uint64) value {
+	hasOtherAddends := v.terms != [2]term{} || v.loose
+	isClockAndConstant := v.clock == 1 && !hasOtherAddends && v.shift == 0
 	switch {
-	case v.isConstant() && v.n >= 0 && v.n != some && n > 0:
+	case v.isOneConstant() && v.n >= 0 && n > 0:
 		return constant(v.n / int64(n))
-	case v.clock != 1 || v.terms != [2]term{} || v.loose || v.shift > 0 || n == 0:
+	case !isClockAndConstant || n == 0:
 		return unknown
 	}
 	v.unit.By *= n
@@ -203,7 +212,8 @@ func (v value) or(o value) value {
 	a, b := max(v.atLeast().n, 0), max(o.atLeast().n, 0)
 	most := max(v.atMost().n, o.atMost().n)
 	sign := signOfPaths(v, o)
-	orZero := v.orZero || o.orZero || v == value{} || o == value{}
+	isZeroOnOnePath := v == value{} || o == value{}
+	orZero := v.orZero || o.orZero || isZeroOnOnePath
 	v.least = 0
 	v.most = 0
 	v.orZero = false
@@ -241,13 +251,15 @@ func (v value) atMost() value {
 	return v
 }
 
+// yieldsTo reports whether a join of v and o is just o: 0 can become anything, and "never" a time.
+func (v value) yieldsTo(o value) bool { return v == value{} || (v.isNever() && o.clock == 1) }
+
 // orAny is or without regard to which constant is the least.
 func (v value) orAny(o value) value {
-	zero := value{}
 	switch {
-	case v == o || o == zero || o.isNever() && v.clock == 1:
+	case v == o || o.yieldsTo(v):
 		return v
-	case v == zero || v.isNever() && o.clock == 1:
+	case v.yieldsTo(o):
 		return o
 	case v.kind != o.kind:
 		return unknown
@@ -318,7 +330,10 @@ func (v value) beside(o value) value {
 	low.shift = 0
 	high.shift = 0
 	a, b := low.member(), high.member()
-	if a.bytes == 0 || b.bytes == 0 || a.of != b.of || a.key != b.key || b.at != a.at+a.bytes || o.shift != v.shift+uint(8*a.bytes) {
+	areMembers := a.bytes != 0 && b.bytes != 0
+	areAdjacent := a.of == b.of && a.key == b.key && b.at == a.at+a.bytes
+	isShiftedIntoPlace := o.shift == v.shift+uint(8*a.bytes)
+	if !areMembers || !areAdjacent || !isShiftedIntoPlace {
 		return unknown
 	}
 	a.bytes += b.bytes
