@@ -114,7 +114,7 @@ func (w *Watched) adviseNumbers() (a Advice) {
 		}
 		all := words(p.name, p.Type)
 		for _, of := range all {
-			if slices.Contains(taken[of.at:][:of.bytes], true) || !p.Layout.Known() && w.inParts(of) {
+			if slices.Contains(taken[of.at:][:of.bytes], true) || w.isSeveralNumbers(p.Type, of) {
 				continue
 			}
 			var found *Advised
@@ -137,7 +137,8 @@ func (w *Watched) adviseNumbers() (a Advice) {
 					// The word is one number, such as the wall time, so its halves are skipped.
 					take(of)
 				}
-				if of.number.Kind == layout.Int && of.bytes >= 4 && p.Layout.Known() && w.isZero(of) {
+				isWideMember := of.number.Kind == layout.Int && of.bytes >= 4 && p.Layout.Known()
+				if isWideMember && w.isZero(of) {
 					silent = append(silent, of.name)
 				}
 				continue
@@ -304,11 +305,13 @@ func (w *Watched) inferInterface(of word, all [][]timedNumber, guessed bool) (_ 
 	}
 	values := strings.Join(shown[:min(len(shown), 4)], ", ")
 	found := &Advised{Field: schema.Field{Name: of.name, Kind: schema.Interface}, Reason: "its values are interfaces of this host: " + values}
+	onlyValuesKnown := guessed && len(w.Uses) == 0
+	isSetEverywhere := elements == len(all) && elements >= FewElements
 	switch named, rare := namesInterface(of.name), elements >= FewElements && chance < rareChance; {
 	case named || rare:
 		found.Sure = named && rare
 		return found, ""
-	case guessed && len(w.Uses) == 0 && of.bytes == 4 && elements == len(all) && elements >= FewElements:
+	case onlyValuesKnown && of.bytes == 4 && isSetEverywhere:
 		return nil, "may be an interface index, or any small number: " + values + ". If your program stores one there, make it an interface"
 	}
 	return nil, ""
@@ -384,8 +387,9 @@ func (w *Watched) inferVariant(of word, all []word) (_ *Advised, question string
 		var with, without, unknown []uint64
 		for _, v := range slices.Sorted(maps.Keys(sizes)) {
 			is, _ := w.infer(of, w.series(of, func(e *element) bool { return variant(e) == v }), false)
+			agrees := func(is *Advised) bool { return found == nil || (found.Kind == is.Kind && found.Unit == is.Unit) }
 			switch {
-			case is != nil && (found == nil || found.Kind == is.Kind && found.Unit == is.Unit):
+			case is != nil && agrees(is):
 				found = is
 				with = append(with, v)
 			case is == nil && sizes[v] >= 2*FewElements:

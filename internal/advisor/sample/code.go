@@ -41,13 +41,15 @@ func (w *Watched) evidence(of word) (t evidence) {
 		if u.Key != of.inKey() || !schema.Overlap(u.At, u.Bytes, of.at, of.bytes) {
 			continue
 		}
-		t.resets = t.resets || u.InPlace && (u.Does == code.StoresNever || u.Does == code.StoresOther)
+		overwrites := u.Does == code.StoresNever || u.Does == code.StoresOther
+		t.resets = t.resets || (u.InPlace && overwrites)
 		t.sent = t.sent || u.Does == code.Sends
-		t.written = t.written || u.Does <= code.Subtracts
-		t.counts = t.counts || u.Does == code.Adds || u.Does == code.Subtracts
-		widened := u.Bytes < of.bytes && u.Bytes >= 4 && (isClock(u) || isIndex(u))
+		t.written = t.written || u.Does.Writes()
+		t.counts = t.counts || u.Does.Counts()
+		isLowerHalf := u.Bytes < of.bytes && u.Bytes >= 4
+		widened := isLowerHalf && (isClock(u) || isIndex(u))
 		if u.At != of.at || u.Bytes != of.bytes && !widened {
-			t.others = t.others || u.Does != code.StoresNever && u.Does <= code.Subtracts
+			t.others = t.others || (u.Does.Writes() && u.Does != code.StoresNever)
 			t.reads = t.reads || u.Does == code.Reads
 			continue
 		}
@@ -86,15 +88,27 @@ func (w *Watched) evidence(of word) (t evidence) {
 // attributes the use to every byte of the value.
 func (w *Watched) sends(of word) bool {
 	return slices.ContainsFunc(w.Uses, func(u code.Use) bool {
-		return u.Does == code.Sends && !u.Key && schema.Overlap(u.At, u.Bytes, of.at, of.bytes) && (u.Bytes < w.Value.Bytes || u.Bytes == of.bytes)
+		isParticular := u.Bytes < w.Value.Bytes || u.Bytes == of.bytes
+		return u.Does == code.Sends && touchesValue(u, of.at, of.bytes) && isParticular
 	})
+}
+
+// touchesValue reports whether a use is of any of these bytes of the value.
+func touchesValue(u code.Use, at, bytes int) bool {
+	return !u.Key && schema.Overlap(u.At, u.Bytes, at, bytes)
+}
+
+// isOfValueWord reports whether a use is of exactly the bytes of a word in the value.
+func isOfValueWord(u code.Use, of word) bool {
+	return !u.Key && u.At == of.at && u.Bytes == of.bytes
 }
 
 // inParts reports whether programs use the bytes of a word as several numbers.
 func (w *Watched) inParts(of word) bool {
 	parts := false
 	for _, u := range w.Uses {
-		if u.Key != of.inKey() || u.At < of.at || u.At+u.Bytes > of.at+of.bytes || u.Does == code.StoresNever || u.Does >= code.Inserts {
+		isInWord := u.Key == of.inKey() && u.At >= of.at && u.At+u.Bytes <= of.at+of.bytes
+		if !isInWord || !showsWidth(u.Does) {
 			continue
 		}
 		if u.Bytes == of.bytes {
@@ -103,6 +117,18 @@ func (w *Watched) inParts(of word) bool {
 		parts = true
 	}
 	return parts
+}
+
+// showsWidth reports whether such a use has the width of the number that the program means. A store of
+// zeros does not, because one store may clear several numbers.
+func showsWidth(does code.Doing) bool {
+	switch does {
+	case code.StoresNever:
+		return false
+	case code.ComparesClock, code.IsDuration, code.Reads:
+		return true
+	}
+	return does.Writes()
 }
 
 // IsState reports whether the code shows that programs insert elements, or change more than
@@ -115,7 +141,7 @@ func (w *Watched) IsState() bool {
 		case code.Adds:
 			return slices.ContainsFunc(w.Uses, func(o code.Use) bool { return o.Does == code.Reads && o.Member == u.Member })
 		}
-		return u.InPlace && u.Does <= code.Subtracts
+		return u.InPlace && u.Does.Writes()
 	})
 }
 
@@ -131,8 +157,9 @@ func (w *Watched) refreshed(a Advice) bool {
 		if is(schema.Time) && w.evidence(of).inPlace {
 			return true
 		}
-		return (is(schema.Time) || is(schema.Local)) && Inserts(w.Uses) &&
-			slices.ContainsFunc(w.series(of, nil), func(numbers []timedNumber) bool { return len(numbers) > FewElements })
+		isTimeOrCounter := is(schema.Time) || is(schema.Local)
+		changesOften := func(numbers []timedNumber) bool { return len(numbers) > FewElements }
+		return isTimeOrCounter && Inserts(w.Uses) && slices.ContainsFunc(w.series(of, nil), changesOften)
 	})
 }
 
@@ -184,6 +211,9 @@ func (w *Watched) weighCode(of word, found *Advised, question string) (*Advised,
 		t.clock = nil
 		t.compares = nil
 	}
+	getsOtherNumbers := t.others || t.adds
+	mayHoldTime := !getsOtherNumbers || (of.bytes == 8 && !seen)
+	onlyLooksLikeTime := found != nil && found.ahead && t.others
 	switch {
 	case t.packet && !t.others && len(t.clock) == 0:
 		if found == nil || found.Kind != schema.Interface {
@@ -199,7 +229,7 @@ func (w *Watched) weighCode(of word, found *Advised, question string) (*Advised,
 		return nil, "looks like a time, but programs use it as a duration: that is the same on all hosts"
 	case t.duration:
 		return found, question
-	case len(t.compares) == 1 && (!t.others && !t.adds || of.bytes == 8 && !seen):
+	case len(t.compares) == 1 && mayHoldTime:
 		// Programs compare the number with the clock, but are not seen to store the clock in it. An
 		// example is the time at which a rate limit lets the next packet pass.
 		text, known := unitOf(t.compares[0])
@@ -212,23 +242,31 @@ func (w *Watched) weighCode(of word, found *Advised, question string) (*Advised,
 			found = (&Advised{Field: schema.Field{Name: of.name, Kind: schema.Time, Unit: text}, Reason: "programs compare it with this host's monotonic clock"}).orLocal(of)
 			return found, ""
 		}
-	case found != nil && found.ahead && t.others && of.inKey():
+	case onlyLooksLikeTime && of.inKey():
 		return nil, ""
-	case found != nil && found.ahead && t.others:
+	case onlyLooksLikeTime:
 		return nil, "looks like a timestamp, but programs store another number there: it is copied as it is"
 	case seen && t.others && found.Sure:
 		found.Sure = false
 		found.Reason += ", but programs store other numbers there, too"
 	}
-	if found != nil && found.Kind == schema.Local && (w.sends(of) || t.reads && (t.sent || t.others && !t.counts)) {
+	isLocal := found != nil && found.Kind == schema.Local
+	isSentOrAssigned := t.sent || (t.others && !t.counts)
+	isProtocolState := t.reads && isSentOrAssigned
+	if isLocal && (w.sends(of) || isProtocolState) {
 		// The number is not a mere counter, but something like a sequence number.
 		return nil, ""
 	}
-	if found != nil && found.Bits != "" && t.adds && !t.reads {
+	addsWithoutReading := t.adds && !t.reads
+	if found != nil && found.Bits != "" && addsWithoutReading {
 		// The low bits are not flags. They stayed constant because all packets had one size.
 		found = &Advised{Field: schema.Field{Name: of.name, Kind: schema.Local}, Reason: likeCounter}
 	}
-	if found == nil && question == "" && !of.inKey() && of.bytes >= 4 && t.adds && !t.subtracts && !t.resets && !t.reads && !t.sent && !strings.Contains(strings.ToLower(of.name), "ref") {
+	isUndecided := found == nil && question == ""
+	mayBeCounter := !of.inKey() && of.bytes >= 4 && !strings.Contains(strings.ToLower(of.name), "ref")
+	mayFall := t.subtracts || t.resets
+	isStatistic := addsWithoutReading && !mayFall && !t.sent
+	if isUndecided && mayBeCounter && isStatistic {
 		found = &Advised{Field: schema.Field{Name: of.name, Kind: schema.Local}, Reason: "programs count there, and decide nothing by it"}
 	}
 	return found, question

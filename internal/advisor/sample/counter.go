@@ -45,7 +45,10 @@ func (w *Watched) HandsOut(other *Watched) (given []Round, rest []Advised) {
 				break
 			}
 			round := Round{Port: w.portOfNext(of, other, func(string, []byte) string { return key }), At: of.name}
-			if t := w.evidence(of); round.Port == "" && !(t.adds && t.reads && other.followsAtDistance(w.elements[key].numbers(key, of))) {
+			t := w.evidence(of)
+			isReadCounter := t.adds && t.reads
+			allocates := round.Port != "" || (isReadCounter && other.followsAtDistance(w.elements[key].numbers(key, of)))
+			if !allocates {
 				continue
 			}
 			if round.Port != "" && strings.Trim(key, "\x00") == "" {
@@ -68,7 +71,7 @@ func (w *Watched) HandsOut(other *Watched) (given []Round, rest []Advised) {
 func (w *Watched) ends(of word, numbers []timedNumber) (from, to string) {
 	for _, u := range w.Uses {
 		outside := func(n timedNumber) bool { return n.n != 0 && (n.n < uint64(u.First) || n.n > uint64(u.Last)+1) }
-		if u.Does == code.GoesRound && !u.Key && u.At == of.at && u.Bytes == of.bytes && !slices.ContainsFunc(numbers, outside) {
+		if u.Does == code.GoesRound && isOfValueWord(u, of) && !slices.ContainsFunc(numbers, outside) {
 			return fmt.Sprint(u.First), fmt.Sprint(u.Last)
 		}
 	}
@@ -83,7 +86,10 @@ func (w *Watched) ends(of word, numbers []timedNumber) (from, to string) {
 func (w *Watched) widePort(port string) string {
 	part, bounds, _ := strings.Cut(port, "[")
 	var from, to int
-	if _, err := fmt.Sscanf(bounds, "%d:%d]", &from, &to); err != nil || part != "key" && part != "value" || from%4 != 0 || to != from+2 {
+	_, err := fmt.Sscanf(bounds, "%d:%d]", &from, &to)
+	isByteRange := err == nil && (part == "key" || part == "value")
+	isLowerHalf := from%4 == 0 && to == from+2
+	if !isByteRange || !isLowerHalf {
 		return port
 	}
 	for key, e := range w.elements {
@@ -103,7 +109,7 @@ func (w *Watched) widePort(port string) string {
 func (w *Watched) onlyGrows(of word) bool {
 	adds := false
 	for _, u := range w.Uses {
-		if u.Key || !schema.Overlap(u.At, u.Bytes, of.at, of.bytes) || u.Does == code.Reads || u.Does >= code.Sends {
+		if !touchesValue(u, of.at, of.bytes) || !bearsOnGrowth(u.Does) {
 			continue
 		}
 		adds = u.Does == code.Adds && u.At == of.at && min(u.Bytes, of.bytes) >= 4
@@ -112,6 +118,17 @@ func (w *Watched) onlyGrows(of word) bool {
 		}
 	}
 	return adds
+}
+
+// bearsOnGrowth reports whether such a use can show or refute that a number only grows. Uses that say
+// where the number goes cannot, nor can those that the analysis is unsure of.
+func bearsOnGrowth(does code.Doing) bool {
+	switch does {
+	case code.Reads, code.Sends, code.IsInterface, code.Escapes, code.TakesPort, code.MakesKeys,
+		code.MayBeTime, code.StoresUnknown, code.Accumulates:
+		return false
+	}
+	return true
 }
 
 // followsAtDistance reports whether the ports of new elements are at a constant distance from a

@@ -46,7 +46,8 @@ func (w *Watched) HostKey(fields []schema.Field) (_ HostKey, found bool) {
 func (w *Watched) IsMoot(f Advised, fields []schema.Field) bool {
 	k, found := w.HostKey(fields)
 	m := w.locate(f.Field)
-	return found && m.Key && (!f.Sure || overlaps(m, k.Member))
+	stillNeedsField := f.Sure && !overlaps(m, k.Member)
+	return found && m.Key && !stillNeedsField
 }
 
 // hostKeys returns the HostKeys in the part of a key that has this name, type and offset in bytes.

@@ -9,7 +9,8 @@ import (
 // addresses do. Load generators and resolvers increment such numbers at a steady rate, so they can
 // look like a clock.
 func (w *Watched) isIdentity(of word, all [][]timedNumber) bool {
-	return of.bytes <= 4 && (isSequence(all, of.bytes) || !of.inKey() && w.isInKey(of))
+	repeatsKey := func() bool { return !of.inKey() && w.isInKey(of) }
+	return of.bytes <= 4 && (isSequence(all, of.bytes) || repeatsKey())
 }
 
 // isInKey reports whether two bytes of a word in the value are repeated in the key of every element.

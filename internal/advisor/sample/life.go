@@ -143,7 +143,7 @@ func (w *Watched) timeouts(a Advice) (all []time.Duration) {
 			continue
 		}
 		for _, u := range w.Uses {
-			if u.Does == code.TimesOut && !u.Key && u.At == of.at && u.Bytes == of.bytes && u.After > soon {
+			if u.Does == code.TimesOut && isOfValueWord(u, of) && u.After > soon {
 				all = append(all, u.After)
 			}
 		}

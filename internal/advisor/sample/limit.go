@@ -25,18 +25,18 @@ type Limit struct {
 // counter grows while one of the times stays constant, and is reset when that time changes. taken
 // marks the bytes of the value that are known to be something else, and declared those that the user
 // has given a field.
-func (w *Watched) findLimit(times []word, taken, declared []bool) Limit {
+func (w *Watched) findLimit(times []word, taken, declared byteSet) Limit {
 	isTime := func(of word) bool {
 		return slices.ContainsFunc(times, func(t word) bool { return schema.Overlap(t.at, t.bytes, of.at, of.bytes) })
 	}
 	numbers := slices.DeleteFunc(words("value", w.Value), func(of word) bool {
-		return of.number.Kind != layout.Int || isTime(of) || slices.Contains(declared[of.at:][:of.bytes], true)
+		return of.number.Kind != layout.Int || isTime(of) || declared.hasAny(of.at, of.bytes)
 	})
 	wide := slices.DeleteFunc(slices.Clone(numbers), func(of word) bool {
 		isUntypedPair := of.bytes == 8 && !w.Value.Layout.Known()
-		return of.shared || of.bytes < 4 || of.at%of.bytes != 0 || isUntypedPair
+		return !of.isWideAndAligned() || isUntypedPair
 	})
-	counters := slices.DeleteFunc(slices.Clone(wide), func(of word) bool { return slices.Contains(taken[of.at:][:of.bytes], true) })
+	counters := slices.DeleteFunc(slices.Clone(wide), func(of word) bool { return taken.hasAny(of.at, of.bytes) })
 
 	// All counters of a map must name the same start of their window, so the first time that fits is
 	// taken.
@@ -214,12 +214,15 @@ func (l Limit) revise(w *Watched, a *Advice) {
 func (w *Watched) mayBeTokens(of word, times []word) bool {
 	t := w.evidence(of)
 	name := memberName(of.name)
+	isKnownNumber := w.Value.Layout.Known() || slices.ContainsFunc(w.Uses, func(u code.Use) bool { return isOfValueWord(u, of) })
+	isAssignedBesideTime := len(times) > 0 && of.bytes >= 4 && t.others
+	hasOtherMeaning := t.index || Does(w.Uses, code.Sends) || HasWord(name, "state", "status", "flags")
 	switch {
-	case !t.reads || t.sent || !w.Value.Layout.Known() && !slices.ContainsFunc(w.Uses, func(u code.Use) bool { return !u.Key && u.At == of.at && u.Bytes == of.bytes }):
+	case !t.reads || t.sent || !isKnownNumber:
 		return false
 	case t.subtracts:
 		return t.resets || !t.adds // Otherwise it is a reference count.
-	case len(times) == 0 || of.bytes < 4 || !t.others || t.index || Does(w.Uses, code.Sends) || HasWord(name, "state", "status", "flags"):
+	case !isAssignedBesideTime || hasOtherMeaning:
 		return false
 	}
 	return t.resets || w.changes > 0 && !w.ChangesInPlace() // Some programs replace the whole element.

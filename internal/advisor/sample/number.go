@@ -17,9 +17,11 @@ type Numbering struct{ Element, Row code.Member }
 // because programs use them as the table's key or copy them from a row.
 func Numberings(uses []code.Use, elements, table uint32, tableKeyBytes int) (all []Numbering) {
 	for _, u := range uses {
+		isTableKey := u.Map == table && u.Key && u.Bytes == tableKeyBytes
+		isFromElementValue := u.From.Map == elements && !u.From.Key
 		switch {
 		case u.Does != code.Copies || !slices.Contains([]int{1, 2, 4, 8}, u.Bytes):
-		case u.Map == table && u.Key && u.Bytes == tableKeyBytes && u.From.Map == elements && !u.From.Key:
+		case isTableKey && isFromElementValue:
 			all = append(all, Numbering{u.From, u.Member})
 		case u.Map == elements && u.From.Map == table && !u.From.Key:
 			all = append(all, Numbering{u.Member, u.From})
@@ -57,8 +59,9 @@ func (w *Watched) NumberIn(table *Watched, target string, n Numbering) (f Advise
 		return schema.NumberOf(m.Bytes).Load([]byte(leaf{at: m.At, bytes: m.Bytes, value: !m.Key}.of(key, string(e.last()))))
 	}
 	by, err := schema.CompileReference(f.By, table.Key, table.Value)
+	isCheckable := err == nil && n.Row.Key && len(w.elements) >= FewElements
 	// f.Bytes is empty if the struct member lies in a union, and the user must then check the field.
-	complete = err == nil && n.Row.Key && f.Bytes != "" && len(w.elements) >= FewElements
+	complete = isCheckable && f.Bytes != ""
 	rows := make(map[uint64]bool)
 	contents := make(map[string]bool)
 	for key, e := range table.elements {

@@ -95,7 +95,8 @@ func Examine(w *Watched, probe schema.Field) Opinion {
 	if m.Bytes > 4 && o.Support <= Silent { // The bytes may be several numbers, and one of them is enough for a question.
 		for _, size := range []int{4, 8} {
 			for at := (m.At + size - 1) / size * size; at+size <= m.At+m.Bytes; at += size {
-				if s := examine(at, size).Support; s > Silent || s == Silent && !m.Key && m.Bytes > 8 {
+				isInLongValue := !m.Key && m.Bytes > 8
+				if s := examine(at, size).Support; s > Silent || (s == Silent && isInLongValue) {
 					o.Support = Silent
 				}
 			}
@@ -110,10 +111,12 @@ func Examine(w *Watched, probe schema.Field) Opinion {
 // values refute the suspicion or confirm the configured field, so that the user need not be asked.
 func Weigh(w *Watched, f Advised, o Opinion) (_ Advised, open bool) {
 	fitting := Advised{Field: schema.Field{Name: f.Name, Kind: o.Kind, Unit: o.Unit}}
+	isRefuted := o.Support == Refuted || (f.weak && o.Support < Agreed)
+	mayTakeKind := f.When == nil && f.Kind != schema.Local
 	switch {
-	case !f.firm && (o.Support == Refuted || f.weak && o.Support < Agreed), o.Support == Agreed && fitting.String() == f.configured:
+	case !f.firm && isRefuted, o.Support == Agreed && fitting.String() == f.configured:
 		return f, false
-	case o.Support == Agreed && f.When == nil && f.Kind != schema.Local && Fits(w, fitting):
+	case o.Support == Agreed && mayTakeKind && Fits(w, fitting):
 		if o.Kind == schema.Time && cmp.Or(f.like, f.Kind) != schema.Time {
 			f.Reason += ", and it is " + nearClock
 		}
@@ -148,14 +151,17 @@ func SafeAnswers(w *Watched, f Advised, o Opinion) []string {
 	answers := Answers(f)
 	// An address with a port can look like an old timestamp. So values that are merely plausible do
 	// not confirm a kind at which the code only hints (f.like).
-	agree := o.Kind == f.Kind && o.Unit == f.Unit && (o.Support == Agreed || o.Support == Plausible && f.like == "")
+	isSupported := o.Support == Agreed || (o.Support == Plausible && f.like == "")
+	agree := o.Kind == f.Kind && o.Unit == f.Unit && isSupported
 	if agree && OnlyNearClock(f) && o.Motion != WithClock {
 		if o.Motion == Undecided {
 			return nil
 		}
 		agree = false
 	}
-	if (f.Kind == schema.Time || f.Kind == schema.Interface) && !agree && !f.Sure && f.When == nil && f.configured == "" {
+	translates := f.Kind == schema.Time || f.Kind == schema.Interface
+	isMereGuess := !f.Sure && f.When == nil && f.configured == ""
+	if translates && isMereGuess && !agree {
 		slices.Reverse(answers)
 	}
 	if f.like == schema.Time && !agree && !f.firm {
@@ -236,7 +242,9 @@ func (c column) asTime(expected string) Opinion {
 				return false
 			}
 			first, last := clock(from), clock(to)
-			return n >= first && n <= last || last-first < c.of.maxValue()/8 && (n-first)&c.of.maxValue() <= last-first // The clock may have wrapped.
+			isBetween := n >= first && n <= last
+			isBetweenAfterWrap := last-first < c.of.maxValue()/8 && (n-first)&c.of.maxValue() <= last-first
+			return isBetween || isBetweenAfterWrap
 		})
 	}
 	o := Opinion{Kind: schema.Time, Unit: expected, Support: min(Silent, between(expected, min(soonest, now/2), now+20*year))}

@@ -19,8 +19,8 @@ func Counters(w *Watched, fields []schema.Field) (names []string) {
 	taken := w.declared(fields)
 	typed := w.Value.Layout.Known()
 	for _, of := range words("value", w.Value) {
-		if of.number.Kind != layout.Int || of.shared || of.bytes < 4 || of.at%of.bytes != 0 ||
-			slices.Contains(taken[of.at:][:of.bytes], true) || !typed && w.inParts(of) {
+		mayBeCounter := of.number.Kind == layout.Int && of.isWideAndAligned()
+		if !mayBeCounter || taken.hasAny(of.at, of.bytes) || w.isSeveralNumbers(w.Value, of) {
 			continue
 		}
 		found := Advised{Field: schema.Field{Name: of.name}}
@@ -37,7 +37,7 @@ func Counters(w *Watched, fields []schema.Field) (names []string) {
 		case !typed:
 			w.widen(&found, of)
 		}
-		mark(taken, of.at, of.bytes)
+		taken.add(of.at, of.bytes)
 		if found.Name != "" {
 			names = append(names, found.Name)
 		}
@@ -45,18 +45,27 @@ func Counters(w *Watched, fields []schema.Field) (names []string) {
 	return names
 }
 
-// declared returns for each byte of the value whether one of the fields names it. If the fields do
+// isWideAndAligned reports whether a word has the size and place of a counter: at least 4 bytes, aligned,
+// and outside a union.
+func (of *word) isWideAndAligned() bool { return !of.shared && of.bytes >= 4 && of.at%of.bytes == 0 }
+
+// isSeveralNumbers reports whether a word of a type without a layout is several numbers to programs.
+func (w *Watched) isSeveralNumbers(in schema.Type, of word) bool {
+	return !in.Layout.Known() && w.inParts(of)
+}
+
+// declared returns the bytes of the value that one of the fields names. If the fields do
 // not fit the map, nothing can be said about any byte, so all count as declared.
-func (w *Watched) declared(fields []schema.Field) []bool {
+func (w *Watched) declared(fields []schema.Field) byteSet {
 	has, err := schema.Compile(fields, w.Key, w.Value)
 	if err != nil {
-		return slices.Repeat([]bool{true}, w.Value.Bytes)
+		return slices.Repeat(byteSet{true}, w.Value.Bytes)
 	}
-	declared := make([]bool, w.Value.Bytes)
-	mark(declared, has.Value.Since().At, has.Value.Since().Bytes)
+	declared := make(byteSet, w.Value.Bytes)
+	declared.add(has.Value.Since().At, has.Value.Since().Bytes)
 	for _, f := range fields {
 		if m := w.locate(f); !m.Key {
-			mark(declared, m.At, m.Bytes)
+			declared.add(m.At, m.Bytes)
 		}
 	}
 	return declared
@@ -69,15 +78,17 @@ func (w *Watched) refutesCounter(of word, t evidence) bool {
 	// in a map that affects no packet, such stores leave the decision to the samples.
 	overwritten := t.resets && !t.counts && !Does(w.Uses, code.Inert)
 	inWindow := t.resets && t.counts && slices.ContainsFunc(w.Uses, isClock)
-	return t.subtracts || t.sent || overwritten || inWindow || w.hasOtherPurpose(of.at, of.bytes) ||
-		namesTime(of.name) || strings.HasPrefix(strings.ToLower(memberName(of.name)), "ref")
+	falls := t.subtracts || overwritten || inWindow
+	hasOtherUse := t.sent || w.hasOtherPurpose(of.at, of.bytes)
+	hasOtherName := namesTime(of.name) || strings.HasPrefix(strings.ToLower(memberName(of.name)), "ref")
+	return falls || hasOtherUse || hasOtherName
 }
 
 // hasOtherPurpose reports whether programs use bytes of the value as a time or as a port counter.
 func (w *Watched) hasOtherPurpose(at, bytes int) bool {
 	return slices.ContainsFunc(w.Uses, func(u code.Use) bool {
 		allocates := u.Does == code.GoesRound || u.Does == code.GoesBetween || u.Does == code.MakesKeys
-		return !u.Key && schema.Overlap(u.At, u.Bytes, at, bytes) && (isClock(u) || allocates)
+		return touchesValue(u, at, bytes) && (isClock(u) || allocates)
 	})
 }
 

@@ -85,12 +85,14 @@ type Taken struct {
 // A port counts only if it was at the front of the queue before the map had an element with it. So
 // a queue into which programs push a report of each new element is not mistaken for a free list.
 func (w *Watched) Takes(p *Pool) (t Taken, is bool) {
-	if w.CPUs > 0 || p.IsEmpty() || w.InPart() || p.Bytes < 2 {
+	mayHavePorts := !p.IsEmpty() && p.Bytes >= 2
+	if w.CPUs > 0 || w.InPart() || !mayHavePorts {
 		return t, false
 	}
 	var taken []front
 	for _, f := range p.next {
-		if f.taken != 0 && (w.full == 0 || f.taken < w.full || p.isSet) {
+		wasWatching := w.full == 0 || f.taken < w.full
+		if f.taken != 0 && (wasWatching || p.isSet) {
 			taken = append(taken, f)
 		}
 	}
@@ -239,7 +241,10 @@ func (w *Watched) taking(taken []front, r *schema.Reference) map[*element]bool {
 		}
 	}
 	const ports, beyondChance = 1 << 16, 100
-	if free < minAllocated || free <= early || 10*(free+early) < 9*len(taken) && free*ports < beyondChance*pairs {
+	mostPortsMatch := 10*(free+early) >= 9*len(taken)
+	exceedsChance := free*ports >= beyondChance*pairs
+	wereFree := free >= minAllocated && free > early
+	if !wereFree || (!mostPortsMatch && !exceedsChance) {
 		return nil
 	}
 	return took
@@ -255,7 +260,8 @@ func (w *Watched) mirrors(taken []front, took map[*element]bool) map[*element]bo
 		slices.Reverse(swapped)
 		for key, e := range w.elements {
 			has := key + string(e.values[0].value)
-			if len(port) > 1 && !took[e] && f.mayBeTakenFor(e) && (strings.Contains(has, port) || strings.Contains(has, string(swapped))) {
+			mayMirror := len(port) > 1 && !took[e] && f.mayBeTakenFor(e)
+			if mayMirror && (strings.Contains(has, port) || strings.Contains(has, string(swapped))) {
 				all[e] = true
 			}
 		}

@@ -117,7 +117,8 @@ func (w *Watched) prove(u code.Use) (p Proved, proved bool) {
 	case isIndex(u):
 		p.Nature = IsInterface
 		p.Field = schema.Field{Name: of.name, Kind: schema.Interface}
-		p.Varies = p.Varies || t.others && !u.Key && !t.index
+		mayHoldOtherNumber := t.others && !u.Key && !t.index
+		p.Varies = p.Varies || mayHoldOtherNumber
 	case w.counts(u, t):
 		p.Nature = IsCounter
 		p.Field = schema.Field{Name: of.name, Kind: schema.Count, Up: !t.subtracts}
@@ -177,12 +178,14 @@ func timeField(of word, t evidence) schema.Field {
 // counts reports whether a use makes a number a counter. A sequence number, a port counter, a time
 // and a timeout grow, too, but no sum is meant there.
 func (w *Watched) counts(u code.Use, t evidence) bool {
-	if u.Key || u.Bytes < 4 || (u.Does != code.Adds && u.Does != code.Subtracts) || t.sent || t.duration {
+	countsInValue := !u.Key && u.Bytes >= 4 && u.Does.Counts()
+	if !countsInValue || t.sent || t.duration {
 		return false
 	}
 	return !slices.ContainsFunc(w.Uses, func(o code.Use) bool {
 		// The counter of a window goes round, too, but begins at 1.
-		allocates := (o.Does == code.GoesRound && o.First >= LowestPort) || o.Does == code.GoesBetween || o.Does == code.MakesKeys
+		countsPorts := o.Does == code.GoesRound && o.First >= LowestPort
+		allocates := countsPorts || o.Does == code.GoesBetween || o.Does == code.MakesKeys
 		return overlaps(o.Member, u.Member) && (isClock(o) || allocates)
 	})
 }
@@ -209,7 +212,8 @@ func (w *Watched) addLimitRoles(all []Proved, s Subject) {
 	tokens := namesOf(words("value", w.Value), func(of word) bool {
 		isTime := slices.ContainsFunc(times, func(t word) bool { return schema.Overlap(t.at, t.bytes, of.at, of.bytes) })
 		byCode := ofClients && w.mayBeTokens(of, times) && !w.isReset(of)
-		return of.number.Kind == layout.Int && !isTime && (namesTokens(of) || byCode)
+		looksLikeTokens := namesTokens(of) || byCode
+		return of.number.Kind == layout.Int && !isTime && looksLikeTokens
 	})
 	for _, p := range starts {
 		p.Tokens = strings.Join(tokens, " ")

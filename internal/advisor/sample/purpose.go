@@ -123,9 +123,11 @@ func (w *Watched) servesConnections() bool {
 func (w *Watched) isOfClients(s Subject) bool {
 	const ipv4Bytes, ipv6Bytes = 4, 16
 	key := w.Key.Layout
-	isIPv6 := w.Key.Bytes == ipv6Bytes && key.Known() && (key.Kind != layout.Struct || len(key.Fields) == 1)
+	isTuple := key.Kind == layout.Struct && len(key.Fields) != 1
+	isIPv6 := w.Key.Bytes == ipv6Bytes && key.Known() && !isTuple
 	isAddress := w.Key.Bytes == ipv4Bytes || isIPv6 || s.Trie
-	return !s.Array && !w.servesConnections() && (isAddress || HintsAtBans(s.Name) || hintsAtLimits(s.Name))
+	looksLikeFilter := isAddress || HintsAtBans(s.Name) || hintsAtLimits(s.Name)
+	return !s.Array && !w.servesConnections() && looksLikeFilter
 }
 
 // isBanEnd reports whether a timestamp is the end of a ban, and not that of a window. Programs
@@ -184,14 +186,16 @@ func (w *Watched) holdsList(s Subject, a Advice) bool {
 	if HintsAtBans(s.Name) {
 		return constant || !Inserts(w.Uses) && w.Life(a).Counts
 	}
-	return constant && !Inserts(w.Uses) && (s.Trie || HasWord(s.Name, "rule", "rules", "acl", "routes", "config", "settings"))
+	suggestsRules := s.Trie || HasWord(s.Name, "rule", "rules", "acl", "routes", "config", "settings")
+	return constant && !Inserts(w.Uses) && suggestsRules
 }
 
 // countsAttempts reports whether programs add to a number that is not declared, and decide by it.
 // Unlike Counters, it accepts a number that they also set back.
 func (w *Watched) countsAttempts(declared []bool) bool {
 	return slices.ContainsFunc(w.Uses, func(u code.Use) bool {
-		isOpenCounter := !u.Key && u.Does == code.Adds && u.At < len(declared) && !declared[u.At]
+		addsToValue := !u.Key && u.Does == code.Adds
+		isOpenCounter := addsToValue && u.At < len(declared) && !declared[u.At]
 		return isOpenCounter && w.evidence(rawWord("value", u.At, u.Bytes)).reads
 	})
 }
@@ -201,7 +205,8 @@ func (w *Watched) countsAttempts(declared []bool) bool {
 func (w *Watched) readsBeside(counters []string) bool {
 	return slices.ContainsFunc(w.Uses, func(u code.Use) bool {
 		isCounter := func(name string) bool { of := w.wordAt(name); return schema.Overlap(u.At, u.Bytes, of.at, of.bytes) }
-		return !u.Key && u.Does == code.Reads && u.Bytes >= 4 && !slices.ContainsFunc(counters, isCounter)
+		readsWideNumber := !u.Key && u.Does == code.Reads && u.Bytes >= 4
+		return readsWideNumber && !slices.ContainsFunc(counters, isCounter)
 	})
 }
 
@@ -209,7 +214,7 @@ func (w *Watched) readsBeside(counters []string) bool {
 // and write the whole element, the code does not show their resets.
 func (w *Watched) addsInPlace(of word) bool {
 	return slices.ContainsFunc(w.Uses, func(u code.Use) bool {
-		return !u.Key && u.InPlace && u.Does == code.Adds && schema.Overlap(u.At, u.Bytes, of.at, of.bytes)
+		return u.InPlace && u.Does == code.Adds && touchesValue(u, of.at, of.bytes)
 	})
 }
 
@@ -220,7 +225,8 @@ func (w *Watched) possibleStart(counters []string, starts []word) string {
 		of := w.wordAt(name)
 		for _, start := range starts {
 			same, _ := w.movesBeside(of, start)
-			if !w.NoCounts && !w.addsInPlace(of) && (same.grew > 0 || w.changes == 0) {
+			mayRise := same.grew > 0 || w.changes == 0
+			if !w.NoCounts && !w.addsInPlace(of) && mayRise {
 				return start.name
 			}
 		}

@@ -34,7 +34,9 @@ func (w *Watched) CountsReferences(keepers []Keeper) (_ Advised, is bool) {
 		return Advised{}, false
 	}
 	for _, of := range words("value", w.Value) {
-		if of.shared || of.number.Kind != layout.Int || of.bytes < 4 || !w.Value.Layout.Known() && (w.inParts(of) || of.bytes > 4 && len(w.Uses) == 0) {
+		isWideNumber := !of.shared && of.number.Kind == layout.Int && of.bytes >= 4
+		isWidthUnknown := !w.Value.Layout.Known() && of.bytes > 4 && len(w.Uses) == 0
+		if !isWideNumber || isWidthUnknown || w.isSeveralNumbers(w.Value, of) {
 			continue
 		}
 		right := 0
@@ -54,7 +56,10 @@ func (w *Watched) CountsReferences(keepers []Keeper) (_ Advised, is bool) {
 				fell++
 			}
 		}
-		if t := w.evidence(of); 10*right >= 9*len(counts) && (t.adds && t.subtracts || min(several, fell) >= FewElements) {
+		t := w.evidence(of)
+		isMostlyRight := 10*right >= 9*len(counts)
+		risesAndFalls := (t.adds && t.subtracts) || min(several, fell) >= FewElements
+		if isMostlyRight && risesAndFalls {
 			return Advised{Field: schema.Field{Name: of.name, Kind: schema.Local, References: true},
 				Reason: "it is the number of elements that keep this one. Programs must add to it atomically"}, true
 		}

@@ -27,8 +27,12 @@ func rawLeaf(part string, at, bytes int) leaf {
 
 // follows reports whether the leaf comes directly after o in the same key or value.
 func (l leaf) follows(o leaf) bool {
-	return l.fixed == "" && o.fixed == "" && !l.reversed && !o.reversed && o.bytes > 0 && l.value == o.value && l.at == o.at+o.bytes
+	isAdjacent := o.bytes > 0 && l.value == o.value && l.at == o.at+o.bytes
+	return l.isPlainRange() && o.isPlainRange() && isAdjacent
 }
+
+// isPlainRange reports whether the leaf is bytes of a key or value, in their own order.
+func (l leaf) isPlainRange() bool { return l.fixed == "" && !l.reversed }
 
 // of returns the bytes of the leaf in an element.
 func (l leaf) of(key, value string) string {
@@ -217,10 +221,14 @@ func (w *Watched) fixKind(y mapping, mappings []mapping) {
 	}
 	at := 0
 	for i, l := range y.parts {
-		if b, is := only(y, at); is && l.bytes == 1 && (l.value || y.by != byMembers && y.by != byNumbers) && slices.ContainsFunc(mappings, func(o mapping) bool {
+		b, is := only(y, at)
+		isKeyMember := !l.value && (y.by == byMembers || y.by == byNumbers)
+		isConstantByte := is && l.bytes == 1
+		hasOtherByte := func(o mapping) bool {
 			other, is := only(o, at)
 			return is && other != b
-		}) {
+		}
+		if isConstantByte && !isKeyMember && slices.ContainsFunc(mappings, hasOtherByte) {
 			y.parts[i] = fixedLeaf(string([]byte{b}))
 		}
 		at += l.bytes
@@ -330,12 +338,16 @@ func (w *Watched) isValid(y mapping, s search, elements []pair) bool {
 		to := r.Append(nil, []byte(from.key), []byte(from.value))
 		// A small number, such as an index, matches by chance.
 		small := len(to) == 4 && (bytes.HasPrefix(to, []byte{0, 0}) || bytes.HasSuffix(to, []byte{0, 0}))
-		if !small && !(w == s.other && string(to) == from.key) && !s.reached[string(to)] && s.there(to) {
+		isOwnKey := w == s.other && string(to) == from.key
+		isNewTarget := !isOwnKey && !s.reached[string(to)]
+		if !small && isNewTarget && s.there(to) {
 			right++
 			referred[string(to)] = true
 		}
 	}
-	return len(referred) >= s.least && 10*right >= 9*len(elements) && !(len(referred) == right && w.insertedApart(s.other, r))
+	isMostlyRight := len(referred) >= s.least && 10*right >= 9*len(elements)
+	isOneToOne := len(referred) == right
+	return isMostlyRight && !(isOneToOne && w.insertedApart(s.other, r))
 }
 
 // insertedApart reports whether programs insert the elements of both maps, and most elements that r

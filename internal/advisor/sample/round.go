@@ -40,7 +40,8 @@ func (w *Watched) GoesRound(other *Watched, here, there func(key []byte) bool) (
 	// Without BTF, only 2-byte words are tried. That also finds a longer counter, whose lower half
 	// holds the port.
 	numbers = slices.DeleteFunc(numbers, func(of word) bool {
-		return of.shared || of.number.Kind != layout.Int || of.bytes < 2 || of.bytes > 2 && !w.Value.Layout.Known()
+		hasPortWidth := of.bytes == 2 || (of.bytes > 2 && w.Value.Layout.Known())
+		return of.shared || of.number.Kind != layout.Int || !hasPortWidth
 	})
 	growing := slices.DeleteFunc(slices.Clone(numbers), func(of word) bool {
 		if !w.mayCountPorts(of) {
@@ -134,9 +135,11 @@ func (w *Watched) bounds(next word, numbers []word) (low, high string) {
 		for key, e := range w.elements {
 			all := e.numbers(key, of)
 			n := all[0].n
-			below = below && len(all) == 1 && n > 0 && n <= least[key]
+			mayBeFirstPort := len(all) == 1 && n > 0 && n <= least[key]
+			below = below && mayBeFirstPort
 			// The counter may be one past the last port before it wraps.
-			above = above && len(all) == 1 && n < 1<<16 && n+1 >= most[key]
+			mayBeLastPort := len(all) == 1 && n < 1<<16 && n+1 >= most[key]
+			above = above && mayBeLastPort
 			if n > blocks[key].low {
 				closer++
 			}
@@ -161,7 +164,9 @@ func (w *Watched) bounds(next word, numbers []word) (low, high string) {
 		return cmp.Or(cmp.Compare(a.low, b.low), cmp.Compare(a.high, b.high))
 	})
 	for i, b := range all {
-		if b.low == 0 || b.high <= b.low || i > 0 && b != all[i-1] && b.low <= all[i-1].high {
+		isRange := b.low != 0 && b.high > b.low
+		overlapsPrevious := i > 0 && b != all[i-1] && b.low <= all[i-1].high
+		if !isRange || overlapsPrevious {
 			return "", ""
 		}
 	}

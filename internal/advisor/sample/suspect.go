@@ -114,7 +114,9 @@ func Suspects(w *Watched, fields []schema.Field) (missing []Advised) {
 // Time field that explains the report.
 func (w *Watched) narrow(f Advised, fields []schema.Field, suspects []Advised) (numbers []Advised) {
 	explains := func(o schema.Field) bool { return o.Kind == schema.Time && Overlap(w, o, f.Field) }
-	if f.like != schema.Time || f.firm || !w.Value.Layout.Known() || w.locate(f.Field).Bytes <= 8 || !slices.ContainsFunc(fields, explains) {
+	isRefutableTime := f.like == schema.Time && !f.firm
+	spansMembers := func() bool { return w.Value.Layout.Known() && w.locate(f.Field).Bytes > 8 }
+	if !isRefutableTime || !spansMembers() || !slices.ContainsFunc(fields, explains) {
 		return []Advised{f}
 	}
 	for _, of := range words("value", w.Value) {
@@ -122,7 +124,8 @@ func (w *Watched) narrow(f Advised, fields []schema.Field, suspects []Advised) (
 		number.Name = of.name
 		covers := func(o schema.Field) bool { return Overlap(w, o, number.Field) }
 		asks := func(o Advised) bool { return o.Name != f.Name && covers(o.Field) }
-		if of.bytes >= 4 && covers(f.Field) && !slices.ContainsFunc(fields, covers) && !slices.ContainsFunc(suspects, asks) {
+		isSuspect := of.bytes >= 4 && covers(f.Field)
+		if isSuspect && !slices.ContainsFunc(fields, covers) && !slices.ContainsFunc(suspects, asks) {
 			numbers = append(numbers, number)
 		}
 	}
@@ -136,7 +139,8 @@ func (w *Watched) OtherClock(fields []schema.Field) string {
 	const month = 31 * 24 * time.Hour
 	for _, f := range fields {
 		m := w.locate(f)
-		if f.Kind != schema.Time || f.When != nil || m.Bytes == 0 || len(w.elements) == 0 {
+		isAlwaysTime := f.Kind == schema.Time && f.When == nil
+		if !isAlwaysTime || m.Bytes == 0 || len(w.elements) == 0 {
 			continue
 		}
 		ticks := w.host.Monotonic(f.Unit)
@@ -199,7 +203,8 @@ func (w *Watched) suspect(m code.Member, kind schema.Kind, reason string) Advise
 	f := Advised{Field: schema.Field{Name: m.String(), Kind: kind}, Reason: reason}
 	for _, p := range w.parts() {
 		for _, of := range words(p.name, p.Type) {
-			if p.Layout.Known() && of.inKey() == m.Key && of.at == m.At && of.bytes >= m.Bytes && !of.shared {
+			beginsWithBytes := of.inKey() == m.Key && of.at == m.At && of.bytes >= m.Bytes
+			if p.Layout.Known() && beginsWithBytes && !of.shared {
 				f.Name = of.name
 				f.Bytes = byteRange(p.name, of.at, of.bytes)
 			}
@@ -244,10 +249,11 @@ func (w *Watched) doubt(f schema.Field) (_ Advised, is bool) {
 	}
 	does := func(what ...code.Doing) bool {
 		return slices.ContainsFunc(w.Uses, func(u code.Use) bool {
-			return !u.Key && schema.Overlap(u.At, u.Bytes, m.At, m.Bytes) && slices.Contains(what, u.Does)
+			return touchesValue(u, m.At, m.Bytes) && slices.Contains(what, u.Does)
 		})
 	}
-	switch copied := f.Initial && !t.resets && !t.counts && w.programsFill(m); {
+	changesLater := t.resets || t.counts
+	switch copied := f.Initial && !changesLater && w.programsFill(m); {
 	// If a local field is written only at the insert, and is copied to other hosts then (Initial),
 	// all hosts have the same value.
 	case copied, f.Bits != "", does(code.GoesRound, code.GoesBetween): // Flags and port counters are rightly local.
@@ -288,7 +294,7 @@ func (w *Watched) programsFill(m code.Member) bool {
 		for _, u := range w.Uses {
 			if !u.Key && schema.Overlap(at, 1, u.At, u.Bytes) {
 				used = used || u.Does == code.Reads || u.Does == code.Sends
-				stored = stored || u.Does <= code.StoresOther && u.Does != code.StoresNever
+				stored = stored || (u.Does.Stores() && u.Does != code.StoresNever)
 			}
 		}
 		if used && !stored {
@@ -367,7 +373,8 @@ func (w *Watched) isPadding(m code.Member) bool {
 		return schema.Overlap(f.Offset/8, f.Layout.Bytes+min(f.Offset%8, 1), m.At, m.Bytes)
 	}
 	t := w.evidence(rawWord("value", m.At, m.Bytes))
-	return w.Value.Layout.Kind == layout.Struct && !slices.ContainsFunc(w.Value.Layout.Fields, covers) && !t.reads && !t.sent
+	isBetweenMembers := w.Value.Layout.Kind == layout.Struct && !slices.ContainsFunc(w.Value.Layout.Fields, covers)
+	return isBetweenMembers && !t.reads && !t.sent
 }
 
 // suspectsBySamples returns the bytes that look like a time, an interface or a hardware address of
@@ -379,7 +386,7 @@ func (w *Watched) suspectsBySamples() (all []Advised) {
 	for _, p := range w.parts() {
 		all = append(all, w.ownAddresses(p)...)
 		for _, of := range words(p.name, p.Type) {
-			if of.number.Kind != layout.Int || of.bytes < 2 || !p.Layout.Known() && w.inParts(of) {
+			if of.number.Kind != layout.Int || of.bytes < 2 || w.isSeveralNumbers(p.Type, of) {
 				continue
 			}
 			t := w.evidence(of)
@@ -409,8 +416,13 @@ func (w *Watched) Refutes(f schema.Field) bool {
 	m := w.locate(f)
 	of := rawWord(partOf(m), m.At, m.Bytes)
 	t := w.evidence(of)
-	isAddress := m.Bytes == 4 && t.others && t.sent && !namesInterface(f.Name) // Some IPv4 addresses look like a time in milliseconds.
-	return t.isPortable(of) || isAddress || f.Kind == schema.Interface && !namesInterface(f.Name) && (t.others || t.counts || t.reads || t.sent)
+	isPacketData := t.others && t.sent
+	isAddress := m.Bytes == 4 && isPacketData && !namesInterface(f.Name) // Some IPv4 addresses look like a time in milliseconds.
+	isIndexByValuesOnly := f.Kind == schema.Interface && !namesInterface(f.Name)
+	isWritten := t.others || t.counts
+	isConsumed := t.reads || t.sent
+	isFalseIndex := isIndexByValuesOnly && (isWritten || isConsumed)
+	return t.isPortable(of) || isAddress || isFalseIndex
 }
 
 // resembles guesses the kind of a number that only user space writes. The parameter "read" is true
@@ -420,7 +432,8 @@ func (w *Watched) resembles(of word, read bool) []Advised {
 	as := func(kind schema.Kind, unit, reason string) []Advised {
 		return []Advised{{Field: schema.Field{Name: of.name, Kind: kind, Unit: unit}, Reason: reason}}
 	}
-	if namesInterface(of.name) || of.bytes == 4 && !read && !of.inKey() && (column{w, of}).asInterface().Support == Agreed {
+	valuesDecide := of.bytes == 4 && !read && !of.inKey()
+	if namesInterface(of.name) || (valuesDecide && (column{w, of}).asInterface().Support == Agreed) {
 		found := as(schema.Interface, "", "it looks like the index of an interface")
 		found[0].small = !namesInterface(of.name)
 		return found
@@ -429,7 +442,10 @@ func (w *Watched) resembles(of word, read bool) []Advised {
 		return nil
 	}
 	o := (column{w, of}).asTime("")
-	near := o.Support == Agreed || o.Support == Plausible && (o.Unit != "" || of.number.Type != "" || w.near(slices.Max((column{w, of}).latest())))
+	hasSecondHint := func() bool {
+		return o.Unit != "" || of.number.Type != "" || w.near(slices.Max((column{w, of}).latest()))
+	}
+	near := o.Support == Agreed || (o.Support == Plausible && hasSecondHint())
 	switch named := namesTime(of.name); {
 	case near && !named:
 		return as(schema.Time, o.Unit, "it is "+nearClock)

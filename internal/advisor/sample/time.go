@@ -116,7 +116,8 @@ func (w *Watched) nearTime(of word, all [][]timedNumber) (near int) {
 			seen++
 		}
 	}
-	if near < 2*FewElements || len(distinct) < FewElements || 3*other > near || round || seen >= FewElements {
+	hasEnoughTimes := near >= 2*FewElements && len(distinct) >= FewElements && 3*other <= near
+	if !hasEnoughTimes || round || seen >= FewElements {
 		return 0
 	}
 	return near

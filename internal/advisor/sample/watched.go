@@ -121,7 +121,9 @@ func (w *Watched) EndRead(whole bool) {
 		w.markInserted()
 	}
 	for _, e := range w.elements {
-		if w.reads > 0 && e.read == w.reads-1 && (whole || e.place < w.reach) {
+		wasInPreviousRead := w.reads > 0 && e.read == w.reads-1
+		wasPassed := whole || e.place < w.reach
+		if wasInPreviousRead && wasPassed {
 			e.deleted = true
 			w.deleted++
 		}
