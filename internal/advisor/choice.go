@@ -112,7 +112,8 @@ func (h hold) decisions() []decision {
 // canTranslate reports whether the map can have the field of a time or an interface.
 func (h hold) canTranslate(p Proof) bool {
 	f := p.field(h.samples)
-	return f.Kind != schema.Local && (!p.Key || option.HasPlainKeys(h.shape)) && h.fits(f)
+	isTranslatablePart := !p.Key || option.HasPlainKeys(h.shape)
+	return f.Kind != schema.Local && isTranslatablePart && h.fits(f)
 }
 
 // untranslatedChoice leaves bytes of the value with each host. Other hosts then have zero there, which
@@ -122,7 +123,8 @@ func (h hold) untranslatedChoice(values []Proof) choice {
 	owned := h.config.MapConfig
 	owned.Deletes = option.DeletesNewest
 	isDefault := h.config.Deletes == "" && h.config.IdleTimeout == 0
-	if isDefault && len(ofNature(values, sample.IsTime)) > 0 && !h.shape.IsArray() && len(option.Contradictions(owned)) == 0 {
+	mayHaveCleanup := len(ofNature(values, sample.IsTime)) > 0 && !h.shape.IsArray()
+	if isDefault && mayHaveCleanup && len(option.Contradictions(owned)) == 0 {
 		c.deletes = owned.Deletes
 	}
 	return c
@@ -165,7 +167,8 @@ func (h hold) limitDecision(starts, counters []Proof) (d decision) {
 	tokens := strings.Fields(starts[0].Tokens)
 	inWindow := func(p Proof) bool {
 		f := p.field(h.samples)
-		return p.Restarts && f.Up && !p.Varies && !slices.Contains(tokens, f.Name)
+		risesUntilReset := p.Restarts && f.Up && !p.Varies
+		return risesUntilReset && !slices.Contains(tokens, f.Name)
 	}
 	hasWindow := slices.ContainsFunc(counters, func(p Proof) bool { return p.Decides && inWindow(p) })
 	if !hasWindow && len(tokens) == 0 {

@@ -93,6 +93,10 @@ func (c *candidate) whyShared(life sample.Life) (why string, isState bool) {
 	windows := c.Advice.HasKind(schema.Count)
 	times := windows || c.Advice.HasKind(schema.Time)
 	written := c.samples.IsState() && !c.shape.IsArray() // The code shows that programs write state to the map.
+	showsNothing := elements == 0 && !times && !written
+	isLongArray := c.shape.IsArray() && c.shape.MaxEntries > longArray
+	onlyCounts := life.Counts && !times
+	daemonInserts := life.Born > 0 && c.isFilledByDaemon()
 	switch key, isOfHost := c.samples.HostKey(nil); {
 	case c.Advice.HostKeys:
 		return "its keys contain timestamps of this host", false
@@ -106,18 +110,18 @@ func (c *candidate) whyShared(life sample.Life) (why string, isState bool) {
 		return "token buckets: each host keeps its own tokens", true
 	case c.judgement.Purpose == sample.List && life.Counts:
 		return "a list of bans: programs only count hits in it", true
-	case elements == 0 && !times && !written && c.shape.IsArray() && c.shape.MaxEntries > longArray:
+	case showsNothing && isLongArray:
 		c.ask("only the first %d elements of this array were read, and they were empty: share the map if your program keeps state in later elements", sample.MostWatched)
 		return fmt.Sprintf("its first %d elements were empty", sample.MostWatched), false
-	case elements == 0 && !times && !written:
+	case showsNothing:
 		c.ask("the map was empty: run this again while your program uses it")
 		return "it was empty", false
-	case c.shape.IsPerCPU() && life.Counts && !times && life.Born > 0 && len(c.samples.Uses) > 0 && !c.programsInsert():
+	case c.shape.IsPerCPU() && onlyCounts && daemonInserts:
 		c.countEverywhere()
 		return "counters that a daemon creates for each session: programs count only in existing elements", true
-	case c.shape.IsPerCPU() && life.Counts && !times:
+	case c.shape.IsPerCPU() && onlyCounts:
 		return ofEachCPU, false
-	case life.Counts && !times && (c.shape.IsArray() || hintsAtStatistics(c.Name)):
+	case onlyCounts && (c.shape.IsArray() || hintsAtStatistics(c.Name)):
 		return "statistics", false
 	case !times && sample.IsStatistics(c.Name):
 		if !c.shape.IsArray() {
@@ -149,6 +153,9 @@ func (c *candidate) whyShared(life sample.Life) (why string, isState bool) {
 	}
 	return "state: elements change", true
 }
+
+// isFilledByDaemon reports whether the programs' code is known, and inserts no elements.
+func (o *observation) isFilledByDaemon() bool { return len(o.samples.Uses) > 0 && !o.programsInsert() }
 
 // countEverywhere changes the advised fields to counts, which are summed over all hosts, if the map
 // supports that.
@@ -257,10 +264,13 @@ func askHostKeys(all []*candidate) {
 // for a per-CPU port counter instead.
 func IsScratch(shape mapwatch.Shape, uses []code.Use) bool {
 	const mostElements, longestCounter = 8, 16
-	counter := sample.Does(uses, code.GoesRound) || sample.Does(uses, code.GoesBetween) ||
-		shape.ValueBytes <= longestCounter && sample.Does(uses, code.Adds) && (sample.Does(uses, code.Sends) || sample.Does(uses, code.MakesKeys))
+	wraps := sample.Does(uses, code.GoesRound) || sample.Does(uses, code.GoesBetween)
+	isShortCounter := shape.ValueBytes <= longestCounter && sample.Does(uses, code.Adds)
+	reachesPacketsOrKeys := sample.Does(uses, code.Sends) || sample.Does(uses, code.MakesKeys)
+	counter := wraps || (isShortCounter && reachesPacketsOrKeys)
 	overwrites := slices.ContainsFunc(uses, func(u code.Use) bool { return !u.Key && (u.Does == code.StoresOther || u.Does == code.StoresNever) })
-	return shape.IsPerCPU() && shape.IsArray() && shape.MaxEntries <= mostElements && overwrites && !counter
+	isSmallPerCPUArray := shape.IsPerCPU() && shape.IsArray() && shape.MaxEntries <= mostElements
+	return isSmallPerCPUArray && overwrites && !counter
 }
 
 // hintsAtStatistics reports whether a part of a name suggests statistics. It also matches "state",

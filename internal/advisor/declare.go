@@ -16,8 +16,7 @@ import (
 // is not shared.
 func declareProved(all []*candidate) {
 	for _, c := range all {
-		isOffered := c.Unconfirmed || len(c.Questions) > 0
-		if c.samples == nil || c.Unshareable || (!c.Shared && !isOffered) {
+		if c.samples == nil || c.Unshareable || !c.mayBeShared() {
 			continue
 		}
 		c.declareProved()
@@ -25,6 +24,9 @@ func declareProved(all []*candidate) {
 	}
 	unlinkUnshared(all)
 }
+
+// mayBeShared reports whether the map is shared, or the user is offered to share it.
+func (p *Proposal) mayBeShared() bool { return p.Shared || p.Unconfirmed || len(p.Questions) > 0 }
 
 func (c *candidate) declareProved() {
 	proofs := prove(c.samples, c.shape)
@@ -61,13 +63,15 @@ func (c *candidate) dropFields(p Proof) (hadSame bool) {
 		}
 		hadSame = hadSame || f.Kind == schema.Same
 		isRefused := p.Key && !option.HasPlainKeys(c.shape)
-		return f.Kind == schema.Same || isRefused || (isPlainLocal(f.Field) && c.sumsLimit(p))
+		isLocalLimit := isPlainLocal(f.Field) && c.sumsLimit(p)
+		return f.Kind == schema.Same || isRefused || isLocalLimit
 	})
 	return hadSame
 }
 
 func isPlainLocal(f schema.Field) bool {
-	return f.Kind == schema.Local && !f.References && !f.Initial && !f.Confirmed && f.Bits == ""
+	hasQualifier := f.References || f.Initial || f.Confirmed
+	return f.Kind == schema.Local && !hasQualifier && f.Bits == ""
 }
 
 // sumsLimit reports whether a proof is of a limit for which the sum of all hosts is right without a
@@ -76,7 +80,8 @@ func isPlainLocal(f schema.Field) bool {
 func (c *candidate) sumsLimit(p Proof) bool {
 	rises := p.field(c.samples).Up && !p.Restarts && !p.Varies
 	hasRateLimit := c.judgement.Limit.Purpose != sample.Connections
-	return p.Decides && rises && !hasRateLimit && !c.shape.Evicts() && !c.shape.IsPerCPU()
+	isPlainLimit := p.Decides && rises && !hasRateLimit
+	return isPlainLimit && !c.shape.Evicts() && !c.shape.IsPerCPU()
 }
 
 // declare adds the field for an open proof, if the map can have one. doubted means that the values of
@@ -131,7 +136,9 @@ func (c *candidate) protectLocalTime(p Proof) {
 		return f.Kind == schema.Local && !f.Initial && sample.Overlap(c.samples, f.Field, p.field(c.samples))
 	})
 	isBucket := c.judgement.Limit.Purpose == sample.TokenBuckets && c.judgement.Limit.Sure
-	if p.Nature == sample.IsTime && isLocal && !isBucket && !c.shape.IsArray() && !c.hasOwners() {
+	isLocalTime := p.Nature == sample.IsTime && isLocal
+	mayHaveCleanup := !isBucket && !c.shape.IsArray()
+	if isLocalTime && mayHaveCleanup && !c.hasOwners() {
 		c.proposeOwners("other hosts get zero in " + p.field(c.samples).Name + ", so their programs would delete elements that have not ended")
 	}
 }

@@ -11,7 +11,8 @@ import (
 // leaves out maps that programs fill, such as tables of connections, whose entries people do not type.
 func askPortOrder(all []*candidate) {
 	for _, c := range all {
-		if !c.Shared || c.samples == nil || c.used || c.programsInsert() {
+		isFilledByPrograms := func() bool { return c.used || c.programsInsert() }
+		if !c.Shared || c.samples == nil || isFilledByPrograms() {
 			continue
 		}
 		var lines []string

@@ -61,7 +61,8 @@ func listsBehind(filter mapwatch.ProgramMap, programs []mapwatch.Program, uses [
 	// The analysis takes the bytes for which a program has asked a filter for a value of that filter.
 	lists = mapsOf(programs, func(m mapwatch.ProgramMap) bool {
 		return decides(m) && slices.ContainsFunc(uses, func(u code.Use) bool {
-			return u.Does == code.Copies && u.Map == m.ID && u.Key && u.From.Map == filter.ID
+			usesKey := u.Map == m.ID && u.Key
+			return usesKey && u.Does == code.Copies && u.From.Map == filter.ID
 		})
 	})
 	if len(lists) > 0 {
@@ -113,7 +114,7 @@ func askGates(ctx context.Context, kernel mapwatch.Kernel, proposals []Proposal)
 	uses, _ := kernel.Uses(ctx, ids) // Without the code, the types decide.
 	for _, gate := range Gates(programs, uses) {
 		list := byID[gate.List.ID]
-		if list == nil || (!list.Shared && !list.Unconfirmed && len(list.Questions) == 0) {
+		if list == nil || !list.mayBeShared() {
 			continue
 		}
 		filter := gate.Filter.Name

@@ -24,8 +24,9 @@ func (c *candidate) withhold(why string) {
 func (c *candidate) withholdHarmful(life sample.Life) {
 	elements, _ := c.samples.Len()
 	unexplained := len(c.samples.Uses) > 0 || elements < sample.FewElements || c.shape.IsArray()
+	showsDeletes := c.timerDeletes() || life.Gone != 0
 	switch {
-	case sample.HasTimer(c.samples.Value.Layout) && !c.timerDeletes() && life.Gone == 0 && unexplained:
+	case sample.HasTimer(c.samples.Value.Layout) && !showsDeletes && unexplained:
 		c.withhold("its bpf_timer was not seen to delete its element")
 		c.ask("a write by the agent stops the bpf_timer in an element, so the map is left out. That is right for a timer that sweeps a table or resets a counter. If the timer deletes a connection, uncomment the map")
 	case c.PerCPU != "" && c.PerCPU != option.PerCPUSum && c.samples.ChangesShared(c.Advice):
@@ -44,7 +45,8 @@ const manyRules = 10
 // host's values must not replace.
 func (c *candidate) keepSettings() {
 	life := c.samples.Life(c.Advice)
-	if c.isEmpty() || c.programsInsert() || life.Born+life.Gone > 0 || !c.samples.ChangesInPlace() {
+	elementsComeAndGo := c.programsInsert() || life.Born+life.Gone > 0
+	if c.isEmpty() || elementsComeAndGo || !c.samples.ChangesInPlace() {
 		return
 	}
 	settings := c.samples.Unchanged(c.Advice)

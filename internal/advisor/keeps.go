@@ -32,13 +32,16 @@ func (c *candidate) showsUse() bool { return c.Shared && c.used }
 func proposeKeeps(all []*candidate) {
 	for _, c := range all {
 		for _, to := range all {
-			if c.showsUse() && c.err == nil && option.HasPlainKeys(c.shape) && to.isTable() && !to.Unconfirmed {
+			mayBeParent := c.showsUse() && c.err == nil && option.HasPlainKeys(c.shape)
+			mayBeDependent := to.isTable() && !to.Unconfirmed
+			if mayBeParent && mayBeDependent {
 				c.linkTo(to)
 			}
 		}
 	}
 	for _, c := range all {
-		if c.showsUse() && len(c.links) == 0 && len(all) > 1 && c.samples.InPart() {
+		foundNoLink := c.showsUse() && len(c.links) == 0
+		if foundNoLink && len(all) > 1 && c.samples.InPart() {
 			c.ask("only its first %d elements were compared with other maps, which can miss what they refer to (keeps): run this again when it has fewer", sample.MostRead)
 		}
 	}
@@ -54,8 +57,9 @@ func (c *candidate) linkTo(to *candidate) {
 	// Linked elements expire with their connections. Elements that a daemon writes, such as
 	// subscribers or servers, must stay, so they get no link.
 	life := to.samples.Life(to.Advice)
-	switch byDaemon := len(to.samples.Uses) > 0 && !to.programsInsert(); {
-	case byDaemon && life.Born == 0 && (c.programsInsert() || c.IdleTimeout > 0):
+	hasConnections := c.programsInsert() || c.IdleTimeout > 0
+	switch byDaemon := to.isFilledByDaemon(); {
+	case byDaemon && life.Born == 0 && hasConnections:
 		return
 	case byDaemon && c.programsInsert() && to.IdleTimeout == 0:
 		c.ask("its elements refer to elements of %s, which a daemon adds. If the daemon deletes them with the connections, add 'keeps: %s=%s'", to.Name, to.Name, keys[0])
@@ -118,7 +122,9 @@ func askUnkept(all []*candidate) {
 	}
 	for _, c := range all {
 		kept := slices.ContainsFunc(all, func(o *candidate) bool { return o.keeps(c) })
-		if c.Shared && !c.used && !c.acceptsAllDeletes() && option.HasPlainKeys(c.shape) && !kept && c.samples.Life(c.Advice).Born >= sample.FewElements {
+		isIdleTable := c.Shared && !c.used && option.HasPlainKeys(c.shape)
+		needsParent := isIdleTable && !c.acceptsAllDeletes() && !kept
+		if needsParent && c.samples.Life(c.Advice).Born >= sample.FewElements {
 			c.ask("no element that packets use was seen to refer to this map. If its elements belong to connections, they do not move or expire with the connections: add a line of keeps to the map of the connections (docs/maps.md)")
 		}
 	}

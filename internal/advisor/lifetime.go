@@ -72,7 +72,9 @@ func (c *candidate) proposeLifetime(life sample.Life) {
 		// that have moved.
 		c.proposeTimer(longest)
 	}
-	if !c.used && len(c.samples.Uses) == 0 && c.Advice.HasKind(schema.Time) && !c.Advice.HasKind(schema.Count) {
+	isUseUnknown := !c.used && len(c.samples.Uses) == 0
+	hasTimeWithoutWindow := c.Advice.HasKind(schema.Time) && !c.Advice.HasKind(schema.Count)
+	if isUseUnknown && hasTimeWithoutWindow {
 		c.ask("no packet was seen to update its timestamps, so idle-timeout and keeps are not known: run this %s, to read the programs, or for longer", privilege.As(privilege.Perfmon))
 	}
 }
@@ -132,7 +134,8 @@ func proposeCompanions(all []*candidate) {
 		return
 	}
 	for _, c := range all {
-		if !c.Shared || c.hasOwners() || !option.HasPlainKeys(c.shape) || c.judgement.OfClients || !c.programsInsert() {
+		isUnprotectedTable := c.Shared && !c.hasOwners() && option.HasPlainKeys(c.shape)
+		if !isUnprotectedTable || c.judgement.OfClients || !c.programsInsert() {
 			continue
 		}
 		c.proposeOwners("the cleanup of " + all[at].Name + " may delete elements here, too")
@@ -178,7 +181,8 @@ func askDeletes(all []*candidate) {
 // looksLikeBans reports whether the map looks like a list of bans: a daemon inserts the elements,
 // and packets change nothing but counters in them.
 func (c *candidate) looksLikeBans() bool {
-	return c.IdleTimeout == 0 && len(c.samples.Uses) > 0 && !c.programsInsert() && !c.Advice.HasKind(schema.Time) && !c.Advice.HasKind(schema.Count)
+	hasTimeOrWindow := c.Advice.HasKind(schema.Time) || c.Advice.HasKind(schema.Count)
+	return c.IdleTimeout == 0 && c.isFilledByDaemon() && !hasTimeOrWindow
 }
 
 func (c *candidate) explainTimeout(known bool) {

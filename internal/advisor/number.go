@@ -13,7 +13,9 @@ const isNumbered = "each host numbers its rows, and the agent translates these n
 // programs use as an index into an unshared table.
 func proposeNumbers(all []*candidate) {
 	for _, table := range all {
-		if table.Shared || table.Unconfirmed || table.allocates || table.samples == nil || table.Globals || table.shape.IsPerCPU() || !code.Affects(table.samples.Uses, table.ID) {
+		hasOtherRole := table.Shared || table.Unconfirmed || table.allocates
+		hasRows := table.samples != nil && !table.Globals && !table.shape.IsPerCPU()
+		if hasOtherRole || !hasRows || !code.Affects(table.samples.Uses, table.ID) {
 			continue
 		}
 		translated := false

@@ -127,11 +127,23 @@ func (o *observation) takesFrom(list *observation) (t sample.Taken, is bool) {
 func (o *observation) markBeside(t sample.Taken) string {
 	for _, u := range o.queueUses {
 		inZeros := slices.ContainsFunc(t.Zeros, func(z code.Member) bool { return schema.Overlap(u.At, u.Bytes, z.At, z.Bytes) })
-		if inZeros && u.Does != code.StoresNever && u.Does != code.Reads && u.Does < code.Inert {
+		if inZeros && showsData(u.Does) {
 			return code.Member{At: u.At, Bytes: u.Bytes}.String()
 		}
 	}
 	return ""
+}
+
+// showsData reports whether a use of some bytes in a queue's item shows that they need not be zero.
+func showsData(does code.Doing) bool {
+	switch does {
+	case code.StoresNever:
+		return false
+	case code.Inserts, code.Copies, code.GoesRound, code.GoesBetween,
+		code.ComparesClock, code.IsDuration, code.TimesOut, code.DeletesByTimer:
+		return true
+	}
+	return does.Writes()
 }
 
 // askQueue asks the user about a queue that could not be matched to a shared map.
@@ -160,7 +172,8 @@ func (c *candidate) askQueue(all []*candidate) {
 // any host would reset it on the active host.
 func proposeHostCounters(all []*candidate) {
 	for _, c := range all {
-		if c.Shared && len(c.Advice.Fields) > 0 || c.samples == nil || !c.shape.IsArray() {
+		isSharedWithFields := c.Shared && len(c.Advice.Fields) > 0
+		if isSharedWithFields || c.samples == nil || !c.shape.IsArray() {
 			continue
 		}
 		var user *candidate
@@ -170,7 +183,8 @@ func proposeHostCounters(all []*candidate) {
 				continue
 			}
 			found, rest := c.samples.HandsOut(o.samples)
-			if len(found) > 0 && (user == nil || found[0].InKey() && !counters[0].InKey()) {
+			isBetter := func(r sample.Round) bool { return user == nil || (r.InKey() && !counters[0].InKey()) }
+			if len(found) > 0 && isBetter(found[0]) {
 				user = o
 				counters = found
 				c.Advice = sample.Advice{Fields: rest}
@@ -213,7 +227,8 @@ func SuspectAllocator(target, mapType string, uses []code.Use) (evidence, remedy
 		// evidence than a plain store.
 		for _, u := range uses {
 			if u.Key || u.Does != does || !slices.ContainsFunc(uses, func(o code.Use) bool {
-				return !o.Key && (o.Does == code.Sends || o.Does == code.MakesKeys) && schema.Overlap(u.At, u.Bytes, o.At, o.Bytes)
+				reachesPacketsOrKeys := o.Does == code.Sends || o.Does == code.MakesKeys
+				return !o.Key && reachesPacketsOrKeys && schema.Overlap(u.At, u.Bytes, o.At, o.Bytes)
 			}) {
 				continue
 			}
@@ -257,7 +272,9 @@ func proposeSubscriberCounters(all []*candidate) {
 			if o == c || !o.Shared || !o.isTable() {
 				continue
 			}
-			if r, is := c.samples.GoesRound(o.samples, c.has, o.has); is && (user == nil || r.InKey() && !counter.InKey()) {
+			r, is := c.samples.GoesRound(o.samples, c.has, o.has)
+			isBetter := user == nil || (r.InKey() && !counter.InKey())
+			if is && isBetter {
 				user = o
 				counter = r
 			}

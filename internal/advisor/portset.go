@@ -30,8 +30,11 @@ var errNoPorts = errors.New("these are no ports")
 // belong to a port set. In an array, every nonzero value must be 1, which marks an allocated port.
 func readPortKeys(ctx context.Context, m mapwatch.Map, view *host.View) portKeys {
 	shape := m.Shape()
-	if shape.Type != mapwatch.TypeHash && shape.Type != mapwatch.TypeArray || shape.KeyBytes != 2 && shape.KeyBytes != 4 || shape.ValueBytes > 8 ||
-		shape.IsArray() && (shape.MaxEntries <= sample.LowestPort || shape.MaxEntries > math.MaxUint16+1) {
+	isHashOrArray := shape.Type == mapwatch.TypeHash || shape.Type == mapwatch.TypeArray
+	keyFitsPort := shape.KeyBytes == 2 || shape.KeyBytes == 4
+	hasPortElements := isHashOrArray && keyFitsPort && shape.ValueBytes <= 8
+	indexesArePorts := shape.MaxEntries > sample.LowestPort && shape.MaxEntries <= math.MaxUint16+1
+	if !hasPortElements || (shape.IsArray() && !indexesArePorts) {
 		return portKeys{}
 	}
 	k := portKeys{has: make([]bool, math.MaxUint16+1)}

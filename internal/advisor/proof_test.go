@@ -40,7 +40,7 @@ func (m typedMap) untyped() typedMap { return typedMap{shape: m.shape} }
 // usesOf returns uses of some bytes in existing elements.
 func usesOf(m code.Member, all ...code.Doing) (uses []code.Use) {
 	for _, does := range all {
-		uses = append(uses, code.Use{Member: m, Does: does, Unit: code.Unit{By: 1}, InPlace: does <= code.Subtracts})
+		uses = append(uses, code.Use{Member: m, Does: does, Unit: code.Unit{By: 1}, InPlace: does.Writes()})
 	}
 	return uses
 }

@@ -166,9 +166,10 @@ func (c *candidate) askCounters() {
 		j.Ban = ""
 	}
 	advice, has := adviceFor(j, c.MapConfig, c.shape)
+	isForCounting := j.Purpose == sample.Counting || j.Purpose == sample.Quota || j.Ban != ""
 	switch {
 	case !has:
-	case len(undeclared) > 0 || j.Purpose == sample.Counting || j.Purpose == sample.Quota || j.Ban != "":
+	case len(undeclared) > 0 || isForCounting:
 		c.ask("in this map, %s", advice)
 	default:
 		c.explain("fields", strings.TrimPrefix(c.Because["fields"]+". "+advice.String(), ". "))

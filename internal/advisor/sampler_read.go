@@ -75,7 +75,9 @@ func (s *Sampler) ZeroedIn(reference string) string {
 	}
 	for _, f := range s.fields {
 		place, _ := schema.Locate(f, s.samples.Key, s.samples.Value) // Check reports this error.
-		if f.Kind == schema.Local && strings.HasPrefix(f.Name, "value") && !f.Initial && f.Bits == "" && len(f.When) == 0 && r.Reads(place.At, place.Bytes) {
+		isLocalValue := f.Kind == schema.Local && strings.HasPrefix(f.Name, "value")
+		isAlwaysZeroed := !f.Initial && f.Bits == "" && len(f.When) == 0
+		if isLocalValue && isAlwaysZeroed && r.Reads(place.At, place.Bytes) {
 			return f.Name
 		}
 	}

@@ -47,7 +47,9 @@ const ifOneActive = ". This configuration is right with one active host or with 
 // are active.
 func askTakeover(all []Proposal, evidence string) {
 	for i := range all {
-		if p := &all[i]; evidence != "" && p.Shared && (p.IdleTimeout > 0 || p.Refresh > 0) && !option.HasInner(p.MapConfig) {
+		p := &all[i]
+		sharesConnections := p.Shared && (p.IdleTimeout > 0 || p.Refresh > 0)
+		if evidence != "" && sharesConnections && !option.HasInner(p.MapConfig) {
 			p.takeoverQuestion = evidence + ifOneActive
 			p.ask("%s", p.takeoverQuestion)
 			return

@@ -16,7 +16,8 @@ func proposeTwins(all []*candidate) {
 	for _, c := range all {
 		for _, busy := range all {
 			// The twin's traffic is better evidence than the code that uses an empty map.
-			if busy.Shared && (!c.Shared || c.isEmpty() && !busy.isEmpty()) {
+			hasLessEvidence := func() bool { return !c.Shared || (c.isEmpty() && !busy.isEmpty()) }
+			if busy.Shared && hasLessEvidence() {
 				c.copyTwin(busy, all)
 			}
 		}
@@ -26,7 +27,10 @@ func proposeTwins(all []*candidate) {
 // copyTwin gives c the options of the map busy if their names differ only in the IP version, or if
 // c is empty and both have the same value struct.
 func (c *candidate) copyTwin(busy *candidate, all []*candidate) {
-	if c.samples == nil || c.Globals || c.Unconfirmed && !c.isEmpty() || c == busy || c.shape.Type != busy.shape.Type || c.Advice.HostKeys {
+	isUnfit := c.samples == nil || c.Globals || c.Advice.HostKeys
+	isWithheldByOwnSamples := c.samples != nil && c.Unconfirmed && !c.isEmpty()
+	mayBeTwins := c != busy && c.shape.Type == busy.shape.Type
+	if isUnfit || isWithheldByOwnSamples || !mayBeTwins {
 		return
 	}
 	byVersion := AreTwins(c.Name, busy.Name)
@@ -45,7 +49,9 @@ func (c *candidate) copyTwin(busy *candidate, all []*candidate) {
 			lost = append(lost, f.Name)
 		}
 	}
-	if len(lost) > 0 && !c.Shared || !c.samples.Value.Layout.Known() && c.samples.Value.Bytes != busy.samples.Value.Bytes {
+	wouldLackFields := len(lost) > 0 && !c.Shared
+	untypedValuesDiffer := !c.samples.Value.Layout.Known() && c.samples.Value.Bytes != busy.samples.Value.Bytes
+	if wouldLackFields || untypedValuesDiffer {
 		c.ask("it looks like the twin of %s, such as for another version of IP: run this again with such traffic", busy.Name)
 		return
 	}
@@ -66,7 +72,10 @@ func (c *candidate) copyTwin(busy *candidate, all []*candidate) {
 		probe := sample.Probe(c.samples, f)
 		probe.Name = f.Name
 		_, asked := sample.Weigh(c.samples, f, sample.Opinion{})
-		if _, open := sample.Weigh(c.samples, f, sample.Examine(busy.samples, probe)); !open && asked && c.isEmpty() && c.hasAlike(busy, f) && (byVersion || strings.HasPrefix(f.Name, "value")) {
+		_, open := sample.Weigh(c.samples, f, sample.Examine(busy.samples, probe))
+		isRefutedByTwin := asked && !open
+		meansTheSame := c.hasAlike(busy, f) && (byVersion || strings.HasPrefix(f.Name, "value"))
+		if isRefutedByTwin && c.isEmpty() && meansTheSame {
 			own = append([]sample.Advised{{Field: schema.Field{Name: f.Name, Kind: schema.Same}, Reason: "its values in " + busy.Name + " are no times or interface indexes"}}, own...)
 		}
 	}
@@ -77,7 +86,8 @@ func (c *candidate) copyTwin(busy *candidate, all []*candidate) {
 	}
 	// A map with the same value struct can have another timeout, so c keeps the options that were
 	// derived from the code.
-	keepsOptions := c.Shared && !byVersion && len(c.Advice.Fields) > 0 && !busy.Advice.HasKind(schema.Count)
+	hasOwnProposal := c.Shared && len(c.Advice.Fields) > 0
+	keepsOptions := hasOwnProposal && !byVersion && !busy.Advice.HasKind(schema.Count)
 	c.Advice, c.judgement = sample.Advice{Fields: fields}, busy.judgement
 	defer c.takeFields()
 	if keepsOptions {
@@ -98,8 +108,11 @@ func (c *candidate) copyTwin(busy *candidate, all []*candidate) {
 		to := slices.IndexFunc(all, func(o *candidate) bool {
 			return o.Name != l.to && !o.Unconfirmed && AreTwins(o.Name, l.to)
 		})
-		if _, err := schema.CompileReference(l.key, c.samples.Key, c.samples.Value); err == nil && byVersion && to >= 0 && c.samples.Key.Layout.Known() &&
-			slices.ContainsFunc(all, func(o *candidate) bool { return o.Name == l.to && o.hasKeyOrderOf(all[to]) }) {
+		_, err := schema.CompileReference(l.key, c.samples.Key, c.samples.Value)
+		keyFits := err == nil && c.samples.Key.Layout.Known()
+		targetHasTwin := byVersion && to >= 0
+		isTargetInSameOrder := func(o *candidate) bool { return o.Name == l.to && o.hasKeyOrderOf(all[to]) }
+		if keyFits && targetHasTwin && slices.ContainsFunc(all, isTargetInSameOrder) {
 			c.addLink(all[to].Name, l.key)
 		}
 	}
@@ -142,8 +155,9 @@ func (o *observation) isEmpty() bool {
 // of another map.
 func (o *observation) isEmptyLike(other *observation) bool {
 	l := o.samples.Value.Layout
-	return o.isEmpty() && !sample.HasHostKey(o.samples.Key.Layout) && !o.shape.IsArray() &&
-		l.Kind == layout.Struct && l.Type != "" && l.Type != "struct" && l.Type == other.samples.Value.Layout.Type
+	isEmptyTable := o.isEmpty() && !sample.HasHostKey(o.samples.Key.Layout) && !o.shape.IsArray()
+	isNamedStruct := l.Kind == layout.Struct && l.Type != "" && l.Type != "struct"
+	return isEmptyTable && isNamedStruct && l.Type == other.samples.Value.Layout.Type
 }
 
 // AreTwins reports whether the names of two maps differ at most in the version of IP.

@@ -212,7 +212,8 @@ func (m *watchedMap) read(ctx context.Context, view *host.View) error {
 			}
 			return err
 		})
-		if err != nil && !errors.Is(err, errEnough) && !errors.Is(err, mapwatch.ErrBusy) && ctx.Err() == nil {
+		endedEarly := errors.Is(err, errEnough) || errors.Is(err, mapwatch.ErrBusy) || ctx.Err() != nil
+		if err != nil && !endedEarly {
 			return fmt.Errorf("read map %s: %w", shape.Target, err)
 		} else if err != nil {
 			break

@@ -82,8 +82,9 @@ func (m unshared) hasElements() bool {
 // isOutputOrCode reports whether the map only carries output, like a ring buffer, or is part of the
 // programs' code, like .rodata.
 func (m unshared) isOutputOrCode() bool {
-	return slices.Contains([]string{"ringbuf", "perf_event_array", "stack_trace", "prog_array", "insn_array"}, m.Type) ||
-		m.Type == mapwatch.TypeArray && (strings.Contains(m.Name, ".rodata.") || strings.Contains(m.Name, ".kconfig"))
+	isOutput := slices.Contains([]string{"ringbuf", "perf_event_array", "stack_trace", "prog_array", "insn_array"}, m.Type)
+	hasConstants := strings.Contains(m.Name, ".rodata.") || strings.Contains(m.Name, ".kconfig")
+	return isOutput || (m.Type == mapwatch.TypeArray && hasConstants)
 }
 
 // question returns a finding that asks the user whether the map needs replication. The parameter
@@ -155,7 +156,10 @@ func (s Setup) inspect(ctx context.Context, m unshared, inner []uint32, sessions
 	key, value := table.Layouts()
 	shape = table.Shape()
 	d, _ := s.Kernel.Describe(here)
-	if d.Frozen || shape.IsArray() || shape.IsPerCPU() || sample.HasTimer(value) || sample.HasHostKey(key) || len(inner) > 0 && !option.CanBeInner(shape.Type) {
+	isUnsupportedInner := len(inner) > 0 && !option.CanBeInner(shape.Type)
+	isUnshareable := d.Frozen || sample.HasHostKey(key) || isUnsupportedInner
+	writesMayHarm := shape.IsArray() || shape.IsPerCPU() || sample.HasTimer(value)
+	if isUnshareable || writesMayHarm {
 		return shape, "", false
 	}
 	if !sessions && table.Scan(ctx, func(_, _ []byte, n int) error {
@@ -239,15 +243,19 @@ func (r *Result) account(ctx context.Context, in reach, replicated, allocators [
 		}
 		gated := s.gated(m, gates)
 		m.risky = m.filled || allocates != "" || len(gated) > 0
-		m.needed = sessions || allocates != "" || share != "" && sample.Inserts(m.uses) && !sample.IsStatistics(m.title())
+		isShareableState := share != "" && sample.Inserts(m.uses) && !sample.IsStatistics(m.title())
+		m.needed = sessions || allocates != "" || isShareableState
 		excluded := slices.ContainsFunc(m.pins, s.excludes)
-		m.local = s.Local.Confirms(m.Name, m.pins) || (excluded || s.Local.Has(m.Name, m.pins)) && !m.risky ||
-			slices.ContainsFunc(profiles, func(p profile.Profile) bool { return p.IsLocal(m.title()) }) ||
-			slices.ContainsFunc(s.Configs, func(c option.Parsed) bool { return advisor.IsOfScript(c, m.Name) })
+		isListedLocal := excluded || s.Local.Has(m.Name, m.pins)
+		isLocalByUser := s.Local.Confirms(m.Name, m.pins) || (isListedLocal && !m.risky)
+		isLocalByProfile := slices.ContainsFunc(profiles, func(p profile.Profile) bool { return p.IsLocal(m.title()) })
+		isOfScript := slices.ContainsFunc(s.Configs, func(c option.Parsed) bool { return advisor.IsOfScript(c, m.Name) })
+		m.local = isLocalByUser || isLocalByProfile || isOfScript
 		inner := in.inner[m.ID]
+		hidesPrograms := m.Type == "prog_array" && in.hidden[m.ID] != nil
 		switch {
 		case !isOther(m.ID), len(inner) > 0 && !slices.ContainsFunc(inner, isOther):
-		case m.Type == "prog_array" && in.hidden[m.ID] != nil && !m.local && r.ReadCode:
+		case hidesPrograms && !m.local && r.ReadCode:
 			f := m.question("", "leads to programs that are not known: %v", in.hidden[m.ID])
 			if errors.Is(in.hidden[m.ID], mapwatch.ErrPermission) { // An agent drops that privilege on purpose.
 				f.Code = finding.CodeUnreadable
@@ -338,9 +346,11 @@ func (s Setup) excludes(pin string) bool {
 
 // isStatistic reports whether a use updates a counter or a timestamp that programs never read.
 func isStatistic(u code.Use, uses []code.Use) bool {
-	return !u.Key && (u.Does == code.Adds || u.Does == code.StoresClock) && !slices.ContainsFunc(uses, func(o code.Use) bool {
-		return !o.Key && o.Does > code.Subtracts && schema.Overlap(u.At, u.Bytes, o.At, o.Bytes)
-	})
+	isCounterOrTimestamp := u.Does == code.Adds || u.Does == code.StoresClock
+	readsIt := func(o code.Use) bool {
+		return !o.Key && !o.Does.Writes() && schema.Overlap(u.At, u.Bytes, o.At, o.Bytes)
+	}
+	return !u.Key && isCounterOrTimestamp && !slices.ContainsFunc(uses, readsIt)
 }
 
 // changesDecisions reports whether programs write anything but statistics to a map. Such a map may
@@ -404,10 +414,12 @@ func (s Setup) carriedBytes(m unshared, shape mapwatch.Shape, uses []code.Use) (
 		return []code.Member{{Bytes: shape.ValueBytes}}
 	}
 	for _, u := range uses {
+		usesValue := u.Map == m.ID && !u.Key
+		copiesValue := u.Does == code.Copies && u.From.Map == m.ID && !u.From.Key
 		switch {
-		case u.Map == m.ID && !u.Key && (u.Does == code.Sends || u.Does == code.MakesKeys):
+		case usesValue && (u.Does == code.Sends || u.Does == code.MakesKeys):
 			carried = append(carried, u.Member)
-		case u.Does == code.Copies && u.Key && u.From.Map == m.ID && !u.From.Key:
+		case copiesValue && u.Key:
 			carried = append(carried, u.From)
 		}
 	}

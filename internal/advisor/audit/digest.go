@@ -45,7 +45,9 @@ func lacksMostOf(here, there status.Digest) bool {
 	blank := func(d status.Digest) bool {
 		return !slices.ContainsFunc(d.Sums, func(sum uint64) bool { return sum != 0 })
 	}
-	return 2*here.Elements < there.Elements || (here.Elements > 1 && blank(here) && !blank(there))
+	hasUnderHalf := 2*here.Elements < there.Elements
+	isBlankOnlyHere := here.Elements > 1 && blank(here) && !blank(there)
+	return hasUnderHalf || isBlankOnlyHere
 }
 
 // identity has the interface indexes and hardware addresses of a host, which may appear in its maps

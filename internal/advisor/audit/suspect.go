@@ -116,7 +116,7 @@ func (s Setup) weigh(ctx context.Context, m Map, f sample.Advised, ask Ask) stat
 		// The other member gave no usable answer. This host's values may be copies that hold the other
 		// host's times and interface indexes, so their failure to fit this host proves nothing.
 		o.Support = max(o.Support, sample.Silent)
-	case there.Values != "" && (there.Support >= o.Support || o.Support == sample.Silent || o.Unit != probe.Unit && o.Support < sample.Agreed):
+	case there.Values != "" && outweighs(there, o, probe):
 		o = there
 		own = false
 	}
@@ -133,6 +133,12 @@ func (s Setup) weigh(ctx context.Context, m Map, f sample.Advised, ask Ask) stat
 		found.Remedy = "rehearse again with traffic that fills the map; or look the bytes up in the program's source, and " + found.Remedy
 	}
 	return status.Findings{found}
+}
+
+// outweighs reports whether another member's opinion on a probe counts instead of this host's.
+func outweighs(there, here sample.Opinion, probe schema.Field) bool {
+	guessesOtherUnit := here.Unit != probe.Unit && here.Support < sample.Agreed
+	return there.Support >= here.Support || here.Support == sample.Silent || guessesOtherUnit
 }
 
 // weighAll returns the findings about the bytes of a map that this host or the other member suspects.

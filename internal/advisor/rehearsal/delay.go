@@ -44,6 +44,11 @@ func (r *run) queryMaps(ctx context.Context) error {
 // maps, such as a blocklist, are scanned less often when idle, but that delay loses no connection.
 func (r *run) hasConnections(m gossip.MapView) bool {
 	return m.Entries > 0 && slices.ContainsFunc(r.order, func(c option.Parsed) bool {
-		return c.Name == m.Name && (c.IdleTimeout > 0 || c.DeclaresActivity() || r.order.IsLinked(&c))
+		return c.Name == m.Name && r.declaresConnections(c)
 	})
+}
+
+// declaresConnections reports whether the options of a map mark its entries as connections.
+func (r *run) declaresConnections(c option.Parsed) bool {
+	return c.IdleTimeout > 0 || c.DeclaresActivity() || r.order.IsLinked(&c)
 }

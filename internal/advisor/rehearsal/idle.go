@@ -28,7 +28,9 @@ func (r *run) noteIdle(t *tally) {
 	m := r.path[0].in
 	parts := r.path
 	kept := r.order.IsKept(m.Name)
-	if m.IdleTimeout == 0 || m.Expire > 0 || m.Elements == nil || m.Shape.IsArray() || kept && len(parts) == 1 {
+	endsByIdleTimeout := m.IdleTimeout != 0 && m.Expire <= 0 && !m.Shape.IsArray()
+	isLoneDependent := kept && len(parts) == 1
+	if !endsByIdleTimeout || m.Elements == nil || isLoneDependent {
 		return
 	}
 	idle, known := m.Elements.Idle(parts[0].entry)

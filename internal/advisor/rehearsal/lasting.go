@@ -54,8 +54,9 @@ type postponed struct {
 // postpone queues the connection in r.path for awaitPostponed if its obstacle may be temporary, and
 // reports whether it did.
 func (r *run) postpone(t *tally, why cause) bool {
-	if why.kind != status.ObstacleRemoved && why.kind != status.ObstacleLate || len(r.postponed) >= maxLate ||
-		slices.ContainsFunc(r.path, func(e element) bool { return e.late }) { // awaitLate has already waited for late entries.
+	mayBeTemporary := why.kind == status.ObstacleRemoved || why.kind == status.ObstacleLate
+	wasAwaited := slices.ContainsFunc(r.path, func(e element) bool { return e.late }) // awaitLate has already waited for late entries.
+	if !mayBeTemporary || len(r.postponed) >= maxLate || wasAwaited {
 		return false
 	}
 	first := r.path[0]

@@ -73,7 +73,8 @@ func Select(members []gossip.Member, self, name string) ([]gossip.Member, error)
 			others = append(others, m.Node)
 		}
 		// If a member has restarted and is listed several times, the live instance counts.
-		if (name == m.Node || name == "" && counts) && selected[m.Node].State != gossip.StateAlive {
+		isWanted := name == m.Node || (name == "" && counts)
+		if isWanted && selected[m.Node].State != gossip.StateAlive {
 			selected[m.Node] = m
 		}
 	}

@@ -37,7 +37,13 @@ type element struct {
 }
 
 func (e element) same(o element) bool {
-	return e.in == o.in && e.late == o.late && (e.late && bytes.Equal(e.entry.Key, o.entry.Key) || !e.late && e.slot == o.slot)
+	if e.in != o.in || e.late != o.late {
+		return false
+	}
+	if e.late { // A late entry has no slot in the store.
+		return bytes.Equal(e.entry.Key, o.entry.Key)
+	}
+	return e.slot == o.slot
 }
 
 // linkID identifies a line of the option keeps by its map and its index in Map.Compiled.
@@ -129,7 +135,9 @@ func (r *run) walkChunk(m *Map, next, end crdt.Slot) crdt.Slot {
 			continue
 		}
 		r.entries = true
-		if t := r.tallies[carriers.Of(e.Version.Member)]; t != nil && !r.isCounted(m, next) && (!m.Store.IsOver(next) || t.passedOnlyHere(m, e)) {
+		t := r.tallies[carriers.Of(e.Version.Member)]
+		isCurrent := func() bool { return !m.Store.IsOver(next) || t.passedOnlyHere(m, e) }
+		if t != nil && !r.isCounted(m, next) && isCurrent() {
 			r.count(t, element{in: m, slot: next, entry: e})
 		}
 	}
