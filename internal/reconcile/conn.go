@@ -29,6 +29,7 @@ type Conns struct {
 	DeletedDependents DeletedDependents // the values of deleted dependents, which a new connection may still need
 	Undone            Undone            // whether the agent keeps restoring elements that a program keeps deleting
 	Preexisting       Preexisting       // which host wins for an element from before the agents ran
+	Overrides         OverrideCounter   // how many elements that it found in the kernel map the agent has changed
 	Stale             Stale             // which entries stay out of the kernel map because their connections may have ended
 
 	m      *Map
@@ -44,6 +45,7 @@ func (cs *Conns) attach(m *Map) {
 	values := &m.Values
 	cs.m = m
 	cs.Preexisting = Preexisting{m: m}
+	cs.Overrides = OverrideCounter{options: o, values: values, preexisting: &cs.Preexisting}
 	cs.Stale = Stale{m: m}
 	cs.Deadlines = Deadlines{m: m}
 	cs.Activity = Activity{options: o, values: values}
@@ -321,7 +323,7 @@ func (cs *Conns) replacing(slot crdt.Slot, cur, e *crdt.Entry, now int64) (in ar
 func (cs *Conns) received(slot crdt.Slot, e *crdt.Entry, from string, known, same bool, now int64) {
 	m := cs.m
 	if !known {
-		cs.Preexisting.adding(*e)
+		cs.Overrides.adding(*e)
 	}
 	if !isPreexisting(e.Version) && e.Version.Member != m.member {
 		m.Standby.hadActive = true
@@ -347,7 +349,7 @@ func (cs *Conns) received(slot crdt.Slot, e *crdt.Entry, from string, known, sam
 // receivedPlain is received for an entry of another member, in a map that has never had an option.
 func (cs *Conns) receivedPlain(e *crdt.Entry, known bool) {
 	if !known && cs.Preexisting.imported {
-		cs.Preexisting.adding(*e)
+		cs.Overrides.adding(*e)
 	}
 	if !isPreexisting(e.Version) {
 		cs.m.Standby.hadActive = true
@@ -547,7 +549,12 @@ func (cs *Conns) overridesTombstone(slot crdt.Slot, key []byte, kernel Content, 
 // argument kernel is what the first scan has read under the key, and is absent if there is no
 // element. If the kernel map has replaced an earlier one, such writes are counted for a log
 // message. This method is needed even in a map without options.
-func (cs *Conns) restoring(slot crdt.Slot, kernel Content) { cs.Preexisting.restoring(slot, kernel) }
+func (cs *Conns) restoring(slot crdt.Slot, kernel Content) {
+	if cs.m.restored.replaced() {
+		e, _ := cs.m.Store.At(slot)
+		cs.Overrides.restoring(e, kernel)
+	}
+}
 
 // latestUse returns the boot time at which a program of this host last wrote or used an element, or 0.
 // This method is needed even in a map without options.

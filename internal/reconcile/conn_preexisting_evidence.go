@@ -2,6 +2,7 @@ package reconcile
 
 import (
 	"cmp"
+	"slices"
 
 	"github.com/mapgossip/mapgossip/crdt"
 )
@@ -25,41 +26,63 @@ func (w Writers) Add(store *crdt.Store) {
 	}
 }
 
-// evidence is the kind of observation that decides between two pre-existing elements. The strongest
-// kind comes first.
+// hasOnly reports whether member is a writer, and other is not.
+func (w Writers) hasOnly(member, other string) bool { return w[member] && !w[other] }
+
+// evidence is the kind of observation that decides between two pre-existing elements. A greater
+// value is stronger evidence.
 type evidence uint8
 
 const (
-	byContent evidence = iota // one element is a blank: it has zeros where the other one has data, see fuller
-	byWrites                  // programs change this map on one of the two hosts only
-	byTraffic                 // only one of the two hosts has programs that change any map at all
-	byBytes                   // one element is a blank if single bytes are compared, instead of words of 4 bytes
-	// One value has the later time. That is weak, because a loader may write the present time into
-	// unused elements.
-	byTime
-	byName // there is no evidence, and the member whose name sorts first wins
+	noEvidence    evidence = iota // the member whose name sorts first wins
+	laterTime                     // one value has the later time, which a loader may have written into an unused element
+	blankBytes                    // one value is a blank of the other if single bytes are compared, which may be chance
+	trafficOnHost                 // only one of the two hosts has programs that change any map at all
+	writesToMap                   // programs change this map on one of the two hosts only
+	blankWords                    // one value is a blank of the other: it has words of zeros where the other one has data
 )
 
-// weigh decides between the values a and b, which memberA and memberB had under one key before
-// their agents ran. order is positive if a wins. writers has the members whose programs change this
-// map, and anywhere those whose programs change any map. weigh reads only replicated data, because
-// two members with different results would outbid each other indefinitely.
-func weigh(values *Values, a, b []byte, memberA, memberB string, writers, anywhere Writers) (order int, by evidence) {
-	orders := [...]int{
-		byContent: fuller(a, b, false),
-		byWrites:  compareBools(writers[memberA], writers[memberB]),
-		byTraffic: compareBools(anywhere[memberA], anywhere[memberB]),
-		byBytes:   fuller(a, b, true),
-		byTime:    cmp.Compare(values.latest(a), values.latest(b)),
-		byName:    cmp.Compare(memberB, memberA),
+// isStrong reports whether the evidence shows which element is in use.
+func (e evidence) isStrong() bool { return e >= trafficOnHost }
+
+// isWeak reports whether the evidence may be chance.
+func (e evidence) isWeak() bool { return !e.isStrong() }
+
+// A contender is a member, with the value that its host had under a key before its agent ran.
+type contender struct {
+	member string
+	value  []byte
+}
+
+// A ruling says whether this host wins, and on which evidence.
+type ruling struct {
+	wins     bool
+	evidence evidence
+}
+
+// weigh decides between two contenders by the strongest evidence that tells them apart. writers has the
+// members whose programs change this map, and anywhere those whose programs change any map. weigh
+// reads only replicated data, because two members with different results would outbid each other
+// indefinitely.
+func weigh(values *Values, ours, theirs contender, writers, anywhere Writers) ruling {
+	// A lead is positive if that evidence favours ours, and negative if it favours theirs.
+	leads := [...]int{
+		laterTime:     cmp.Compare(values.latest(ours.value), values.latest(theirs.value)),
+		blankBytes:    fuller(ours.value, theirs.value, true),
+		trafficOnHost: compareBools(anywhere[ours.member], anywhere[theirs.member]),
+		writesToMap:   compareBools(writers[ours.member], writers[theirs.member]),
+		blankWords:    fuller(ours.value, theirs.value, false),
 	}
-	for by, order := range orders {
-		if order != 0 {
-			return order, evidence(by)
+	for strongest, lead := range slices.Backward(leads[:]) {
+		if lead != 0 {
+			return ruling{wins: lead > 0, evidence: evidence(strongest)}
 		}
 	}
-	return 0, byName
+	return ruling{wins: ours.member < theirs.member, evidence: noEvidence}
 }
+
+// isBlankOf reports whether value looks like a blank of other, by whole words. See fuller.
+func isBlankOf(value, other []byte) bool { return fuller(value, other, false) < 0 }
 
 // fuller returns 1 if b looks like a blank of a, a value that a loader has prepared and no program
 // has filled in. That is so if a is nonzero in each word of 4 bytes in which b is, and in at least

@@ -98,7 +98,7 @@ func TestOverwrittenTimeIsCounted(t *testing.T) {
 		t.Fatal(err)
 	}
 	m.Receive(remoteEntry(1, now), "other", true, now)
-	if got := m.Conns.Preexisting.Overrides().Preexisting.Overwritten; got != 1 {
+	if got := m.Conns.Overrides.Unreported().Preexisting.Overwritten; got != 1 {
 		t.Errorf("%d elements count as overwritten, want 1", got)
 	}
 }

@@ -84,8 +84,8 @@ func (f *Preexisting) costsTimer(cur, e crdt.Entry) bool {
 // timer the agent is about to stop. It refuses them for as long as the program's timer could still
 // have run, or not at all if the evidence against the element is strong, as when only the other
 // host shows traffic.
-func (f *Preexisting) setLapse(slot crdt.Slot, by evidence, now int64) {
-	if by > byTraffic {
+func (f *Preexisting) setLapse(slot crdt.Slot, evidence evidence, now int64) {
+	if evidence.isWeak() {
 		now += int64(f.m.options.Timer)
 	}
 	f.m.keys.advance(lapsesAt, slot, now)

@@ -87,6 +87,7 @@
 //	conn_timers.go              on which host a bpf_timer runs
 //	conn_deadlines*.go          expired connections are not restored
 //	conn_preexisting*.go        elements from before the agents ran, in any kind of map
+//	conn_overrides.go           counts how the agent changes the elements that it found in a kernel map
 //	conn_stale.go               connections that may have ended stay out of the kernel map
 //	conn_undone.go              reports deletes that the agent keeps undoing
 //	conn_stamp.go               the versions of uses and tombstones; conn_options.go: what Options imply

@@ -123,7 +123,7 @@ func (f *preexisting) sharedByAll(m, other *feature.Map) bool {
 // paused, see overrideQuiet.
 func (f *preexisting) report(m *feature.Map, now int64) {
 	state := f.maps[m]
-	o := m.State.Conns.Preexisting.Overrides()
+	o := m.State.Conns.Overrides.Unreported()
 	if state == nil {
 		return
 	}
@@ -142,7 +142,7 @@ func (f *preexisting) report(m *feature.Map, now int64) {
 		f.logReplaced(m, o.Replaced, reported)
 		state.counted = reconcile.Overrides{}
 		state.shared += o.Shared
-		m.State.Conns.Preexisting.Reported()
+		m.State.Conns.Overrides.Reported()
 	}
 	// Each round of a program's cleanup makes the agent add a few elements again, so log them at
 	// most once per overrideEvery.

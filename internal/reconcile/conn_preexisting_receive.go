@@ -1,0 +1,161 @@
+package reconcile
+
+import (
+	"slices"
+	"time"
+
+	"github.com/mapgossip/mapgossip/crdt"
+)
+
+// contests reports whether the received entry e must not be merged over cur, the entry in slot, at
+// least not yet. That happens only if one of the two is from before the agents ran, so that its
+// version says nothing about its age. contests may postpone the decision until Resolve, or publish
+// cur with a greater version. The other arguments are those of Map.Receive.
+func (f *Preexisting) contests(slot crdt.Slot, cur, e crdt.Entry, from string, joining bool, now int64) bool {
+	m := f.m
+	anyPreexisting := isPreexisting(cur.Version) || isPreexisting(e.Version)
+	if !anyPreexisting || e.Compare(cur) <= 0 || f.disputes[slot].phase == lost {
+		return false
+	}
+	if m.FirstRead.isWrongGuess(cur, e, from) {
+		m.FirstRead.dispute(slot)
+		return true
+	}
+	here := f.defends(slot, cur)
+	if f.isOwnCopy(slot, cur) && m.options.movesTimers() {
+		f.yieldCopy(cur, e, now)
+		return false
+	}
+	switch {
+	// e is pre-existing, but cur stems from a write or a use. The member that made e did not know
+	// of cur.
+	case !isPreexisting(cur.Version):
+		owner := !cur.Deleted && cur.Version.Member == m.member && m.keys.prior(slot) != absence
+		if owner {
+			f.publish(cur, m.Stamps.version(0, e.Version.Time), now)
+		}
+		return owner
+	case cur.Deleted:
+		deletedHere := cur.Version.Member == m.member && cur.Version.Time.Wall != 0
+		if deletedHere && isPreexisting(e.Version) && !e.Deleted {
+			m.Conns.Overrides.unreported.Shared++
+		}
+		return false
+	case !isPreexisting(e.Version) && !(here && f.mayBeOutdated(e)):
+		fromBeforeStart := here && (joining || f.predates(e))
+		if fromBeforeStart && !m.Conns.Owners.endsByProxy(cur, e, from, m.Conns.booted+now, now) {
+			m.Conns.Overrides.replacing(cur, e)
+		}
+		return false
+	case e.Deleted:
+		return f.contestsDelete(slot, cur, e, here, from, now)
+	}
+	rejects, decided := f.contestsByValue(slot, cur, e, here, now)
+	if decided {
+		return rejects
+	}
+	f.openDispute(slot, e, from, now)
+	return true
+}
+
+// contestsByValue is contests for two live entries, as far as their values decide. The argument
+// here says that this host defends cur. If decided is false, only the traffic can tell.
+func (f *Preexisting) contestsByValue(slot crdt.Slot, cur, e crdt.Entry, here bool, now int64) (rejects, decided bool) {
+	m := f.m
+	sameValue := m.Values.holds(contentOf(cur), contentOf(e))
+	timerAtStake := sameValue && here && f.costsTimer(cur, e)
+	switch {
+	case sameValue && !timerAtStake:
+		m.keys.setAlsoPreexisting(slot, here)
+		return false, true
+	case timerAtStake && cur.Version == f.version():
+		f.claimDependents(cur, now)
+		// The values are equal, and only the host that wins keeps its timer running. This host
+		// publishes cur with a greater version than e, but only once. If the other host's timer is
+		// stopped anyway, that host accepts the new version.
+		f.publish(cur, f.next(e.Version), now)
+		return true, true
+	// Another member has published cur again, only because a number in the value has gained a row
+	// in a per-host table, such as a table of backends. cur lacks the content of that row.
+	case m.Numbers.isRepublished(cur, e):
+		m.keys.setAlsoPreexisting(slot, false)
+		return false, true
+	// This host's element is only a copy of another host's, and no traffic on this host uses the
+	// copy. So e may replace it.
+	case !here && (!f.Changing() || m.keys.waits(slot)):
+		return false, true
+	// The value is all zeros, as in most elements of an array, so nothing is lost.
+	case !slices.ContainsFunc(cur.Value, func(b byte) bool { return b != 0 }):
+		m.keys.setAlsoPreexisting(slot, false)
+		if here {
+			m.Conns.Overrides.replacing(cur, e)
+		}
+		return false, true
+	// e has zeros where cur has data, and no data that cur lacks. So cur wins, whatever the traffic
+	// shows.
+	case here && isPreexisting(e.Version) && isBlankOf(e.Value, cur.Value):
+		f.publish(cur, f.next(e.Version), now)
+		return true, true
+	}
+	return false, false
+}
+
+// mayBeOutdated reports whether e may be older than the element that this agent found at its start,
+// although e stems from a write or a use. For example, programs have replaced the connection while
+// the agent was down, and the agent has lost its state. A reconfiguration of the map's fields has
+// the same effect. Conns.refuses and Conns.classifyDelete decide for tombstones.
+func (f *Preexisting) mayBeOutdated(e crdt.Entry) bool {
+	if e.Deleted {
+		return false
+	}
+	fromBeforeStart := f.m.options.OneHost && f.predates(e)
+	return fromBeforeStart || isRecalled(e.Version)
+}
+
+// contestsDelete is contests for a tombstone e. The argument here says that this host defends cur.
+func (f *Preexisting) contestsDelete(slot crdt.Slot, cur, e crdt.Entry, here bool, from string, now int64) bool {
+	m := f.m
+	if here {
+		return !f.lapsed(slot, now) && f.refuseDelete(slot, cur, e, from, now)
+	}
+	activeInPair := m.options.Pair && m.options.impliesExpiry() && !m.Standby.Idle()
+	taken := activeInPair && !m.keys.is(slot, flagWithheld) && from != ""
+	if !taken {
+		return false
+	}
+	// The delete may stem from a flush of the standby's map, so the active host refuses it. If the
+	// element is a dependent, it stays only while a parent refers to it.
+	m.Conns.ImpliedExpiry.strand(slot, now)
+	return f.refuseDelete(slot, cur, e, from, now)
+}
+
+// refuseDelete answers e, a tombstone with a pre-existing version, by publishing this host's
+// pre-existing element again. It publishes nothing and returns false if the delete must be applied:
+// the entry has expired, the map's entries have no owners, or another host carries the traffic.
+func (f *Preexisting) refuseDelete(slot crdt.Slot, cur, e crdt.Entry, from string, now int64) bool {
+	m := f.m
+	switch {
+	case from == "" && (e.Version == cur.Version || e.Version.Member == m.member): // This member itself deletes the entry.
+		return false
+	case e.Version == cur.Version && m.options.Expire > 0 && ageOf(cur.Version, m.Conns.booted+now) >= m.options.Expire:
+		return false
+	case !m.options.owned() || (m.Standby.Idle() && !f.showsPacket(cur, e, now)):
+		m.Conns.Overrides.replacing(cur, e)
+		return false
+	}
+	f.publish(cur, f.m.Stamps.afterPreexisting(e.Version), now)
+	return true
+}
+
+// showsPacket reports whether the pre-existing element cur has had a packet within Options.Expire,
+// so that this host refuses the tombstone e. It is true only if e is another member's reply to cur
+// (see Stamps.TombstoneFor). This host's role cannot show whether it has the traffic: an agent
+// without state is on standby until it gets its role, even on the active host. A time in the
+// future, such as the end of a ban, proves no packet.
+func (f *Preexisting) showsPacket(cur, e crdt.Entry, now int64) bool {
+	m := f.m
+	idle := time.Duration(m.Conns.booted + now - m.Conns.Owners.lastPacket(cur))
+	foundHere := cur.Version.Time.Wall == 0 && cur.Version.Member == m.member
+	recentPacket := idle >= 0 && idle < m.options.Expire
+	return e.Version == cur.Version && foundHere && recentPacket
+}
