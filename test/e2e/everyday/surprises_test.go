@@ -3,7 +3,6 @@
 package everyday
 
 import (
-	"encoding/binary"
 	"fmt"
 	"net/http"
 	"regexp"
@@ -115,7 +114,7 @@ func missedRollout(c *cluster, missed *host) {
 // deleteAndForget deletes a client of the program forgetful, and waits until all hosts but the
 // absent ones have collected its tombstone.
 func (c *cluster) deleteAndForget(client uint32, absent ...*host) {
-	c.hosts[0].run("delete", forgetful.mapName, fmt.Sprintf("%#x", binary.NativeEndian.AppendUint32(nil, client)))
+	c.hosts[0].run("delete", forgetful.mapName, fmt.Sprint(client))
 	delete(c.want[forgetful], client)
 	for _, h := range c.hosts {
 		if slices.Contains(absent, h) {
