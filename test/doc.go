@@ -15,6 +15,7 @@
 // Rigs:
 //
 //   - agenttest runs real agents, and nodetest runs Nodes on fake kernels.
+//   - hosts gives real agents namespaces, uptimes and disks of their own on this machine.
 //   - lab makes hosts whose kernels allow hooks. stage puts the agent and the programs of cmd on them.
 //   - drive captures changes where hosts refuse trampolines.
 //   - need decides whether a test may be skipped, seed fixes its seeds, and poll waits for a condition.
