@@ -27,7 +27,7 @@ func (g *gateway) checkCapture() {
 	must(g.t, err)
 	for _, m := range maps {
 		if m.Capture != "fexit" {
-			g.t.Fatalf("the agent on %s captures %s by %q, want fexit: %s", g.name, m.Name, m.Capture, m.Reason)
+			g.t.Fatalf("the agent on %s captures %s by %q, want fexit: %s", g.Name, m.Name, m.Capture, m.Reason)
 		}
 		g.records = max(g.records, m.Counters.Captured)
 	}

@@ -82,7 +82,7 @@ func failover(n *network, h habits) {
 			left := b.elements(b.Connections)
 			return poll.Want(left == 0, fmt.Sprint(left, " are left"))
 		})
-		b.startAgent()
+		b.Start()
 	}
 	n.have(h, nil, b)
 	if h.source == natSourceQUEUE {
@@ -100,14 +100,14 @@ func detour(n *network, h habits) {
 	work(t, all)
 	n.have(h, all, n.a, n.b)
 
-	n.server.ip("route add default via 10.2.%d.1 table 1\nrule add sport %d table 1", n.b.number, serverPorts()[0])
-	n.client.ip("route add default via 10.1.%d.1 table 1\nrule add dport %d table 1", n.b.number, serverPorts()[0])
+	n.server.IP("route add default via 10.2.%d.1 table 1\nrule add sport %d table 1", n.b.number, serverPorts()[0])
+	n.client.IP("route add default via 10.1.%d.1 table 1\nrule add dport %d table 1", n.b.number, serverPorts()[0])
 	time.Sleep(idle + 2*time.Second)
 	n.have(h, all, n.a, n.b)
 	work(t, all)
 
-	n.server.ip("rule delete table 1")
-	n.client.ip("rule delete table 1")
+	n.server.IP("rule delete table 1")
+	n.client.IP("rule delete table 1")
 	silence(stays)
 	n.have(h, moves, n.a, n.b)
 	work(t, moves)
@@ -135,11 +135,11 @@ func (n *network) have(h habits, connections []*connection, gateways ...*gateway
 		n.droppedNothing()
 		for _, g := range gateways {
 			if got := [3]int{g.elements(g.Connections), g.elements(g.Reverse), g.elements(g.Bindings)}; got != want {
-				return fmt.Errorf("%s has %v", g.name, got)
+				return fmt.Errorf("%s has %v", g.Name, got)
 			}
 			// Otherwise the agent may be about to undo a delete.
 			if maps, err := g.maps(); err != nil || want != [3]int{maps["connections"].Entries, maps["reverse"].Entries, maps["bindings"].Entries} {
-				return fmt.Errorf("the agent on %s has %v: %v", g.name, maps, err)
+				return fmt.Errorf("the agent on %s has %v: %v", g.Name, maps, err)
 			}
 		}
 		return nil
@@ -155,10 +155,10 @@ func (n *network) droppedNothing() {
 		var last natFlow
 		must(n.t, errors.Join(g.Strays.Get(&strays), g.Collisions.Get(&collisions), g.LastStray.Get(&last)))
 		if strays > 0 {
-			n.t.Fatalf("%s dropped %d packets whose connection it did not know, the last one from %s to %s", g.name, strays, last.Client, last.Server)
+			n.t.Fatalf("%s dropped %d packets whose connection it did not know, the last one from %s to %s", g.Name, strays, last.Client, last.Server)
 		}
 		if collisions > 0 {
-			n.t.Fatalf("%s gave %d new connections a port in use", g.name, collisions)
+			n.t.Fatalf("%s gave %d new connections a port in use", g.Name, collisions)
 		}
 	}
 }
@@ -172,7 +172,7 @@ func (e natEndpoint) String() string {
 func (g *gateway) hasAllPorts() {
 	g.t.Helper()
 	free := make(map[[2]byte]bool)
-	poll.Eventually(g.t, patience, "all ports are free on "+g.name, func() error {
+	poll.Eventually(g.t, patience, "all ports are free on "+g.Name, func() error {
 		for {
 			var port [2]byte
 			err := g.FreePorts.LookupAndDelete(nil, &port)

@@ -5,18 +5,18 @@ package nat
 import (
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"net"
 	"net/netip"
 	"sync"
 	"syscall"
+	"testing"
 	"time"
 
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/link"
-	"golang.org/x/sys/unix"
 
-	"github.com/mapgossip/mapgossip/test/agenttest"
-	"github.com/mapgossip/mapgossip/test/need"
+	"github.com/mapgossip/mapgossip/test/hosts"
 )
 
 const (
@@ -39,30 +39,26 @@ type habits struct {
 
 // gateway is a host with the NAT, its daemon, and an agent.
 type gateway struct {
-	namespace
-	name    string
+	*hosts.Host
+	t       *testing.T
 	number  int
-	outside string        // the interface with the NAT
-	uptime  time.Duration // how far the host's monotonic clock is ahead of this machine's
+	outside string // the interface with the NAT
 
 	natObjects
-	pins       string
 	stopDaemon func()
-
-	program, folder string // of the agent
-	agent           *agenttest.Agent
 
 	dead    bool
 	records int // the most that the agent has reported for one map
 }
 
-// now returns the time as programs on this host see it.
-func (g *gateway) now() uint64 {
-	var t unix.Timespec
-	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &t); err != nil {
-		panic(err) // the clock exists since Linux 2.6
-	}
-	return uint64(t.Nano() + int64(g.uptime))
+func newGateway(t *testing.T, name string, number int, outside string, uptime time.Duration) *gateway {
+	g := &gateway{Host: hosts.New(t, name), t: t, number: number, outside: outside}
+	g.Address = fmt.Sprint("10.3.0.", number)
+	g.Seed = fmt.Sprint("10.3.0.", 3-number)
+	g.Uptime = uptime
+	g.Patience = patience
+	g.Forward()
+	return g
 }
 
 // load attaches the NAT and starts its daemon.
@@ -70,7 +66,7 @@ func (g *gateway) load(h habits) {
 	t := g.t
 	spec, err := loadNat()
 	must(t, err)
-	settings := map[string]any{natVarUptimeNs: g.uptime, natVarOnlyTimer: h.onlyTimer, natVarSharePorts: h.sharePorts, natVarPortSource: h.source,
+	settings := map[string]any{natVarUptimeNs: g.Uptime, natVarOnlyTimer: h.onlyTimer, natVarSharePorts: h.sharePorts, natVarPortSource: h.source,
 		natVarWindowKind: h.window, natVarWindowSeconds: h.seconds, natVarWindowPackets: h.seconds * limit}
 	if h.timers {
 		settings[natVarTimerNs] = idle
@@ -78,11 +74,10 @@ func (g *gateway) load(h habits) {
 	for name, value := range settings {
 		must(t, spec.Variables[name].Set(value))
 	}
-	g.pins = need.BPFFS(t)
-	must(t, spec.LoadAndAssign(&g.natObjects, &ebpf.CollectionOptions{Maps: ebpf.MapOptions{PinPath: g.pins}}))
+	must(t, spec.LoadAndAssign(&g.natObjects, &ebpf.CollectionOptions{Maps: ebpf.MapOptions{PinPath: g.Pins}}))
 	t.Cleanup(func() { g.natObjects.Close() })
 	for way, program := range map[ebpf.AttachType]*ebpf.Program{ebpf.AttachTCXEgress: g.ToOutside, ebpf.AttachTCXIngress: g.FromOutside} {
-		g.do(func() error {
+		g.Do(func() error {
 			device, err := net.InterfaceByName(g.outside)
 			if err != nil {
 				return err
@@ -125,7 +120,7 @@ func (g *gateway) startDaemon(h habits) {
 			case <-time.After(time.Second):
 			}
 			if err := g.endIdle(h); err != nil {
-				g.t.Errorf("the daemon of %s: %v", g.name, err)
+				g.t.Errorf("the daemon of %s: %v", g.Name, err)
 			}
 		}
 	})
@@ -137,7 +132,7 @@ func (g *gateway) endIdle(h habits) error {
 	var c natConnection
 	all := g.Connections.Iterate()
 	for all.Next(&flow, &c) {
-		if time.Duration(g.now()-c.LastSeen).Abs() < idle {
+		if (g.Now() - time.Duration(c.LastSeen)).Abs() < idle {
 			continue
 		}
 		err := g.Connections.Delete(flow)
@@ -173,10 +168,10 @@ func (g *gateway) elements(m *ebpf.Map) int {
 
 // die lets the host lose power: nothing there runs or answers any more.
 func (g *gateway) die() {
-	g.t.Logf("%s dies", g.name)
+	g.t.Logf("%s dies", g.Name)
 	g.checkCapture()
 	g.dead = true
-	g.ip("rule add blackhole") // of all that it forwards or sends
-	g.agent.Send(g.t, syscall.SIGKILL)
+	g.IP("rule add blackhole") // of all that it forwards or sends
+	g.Agent.Send(g.t, syscall.SIGKILL)
 	g.stopDaemon()
 }

@@ -29,12 +29,12 @@ type spray struct {
 func (n *network) spray(rate int, label func() int64) *spray {
 	s := &spray{sent: make(map[int64]int), arrived: make(map[int64]int)}
 	var client, server net.PacketConn
-	n.client.do(func() (err error) { client, err = net.ListenPacket("udp4", clientAddress+":0"); return err })
-	n.server.do(func() (err error) { server, err = net.ListenPacket("udp4", ":7000"); return err })
+	n.client.Do(func() (err error) { client, err = net.ListenPacket("udp4", clientAddress+":0"); return err })
+	n.server.Do(func() (err error) { server, err = net.ListenPacket("udp4", ":7000"); return err })
 	var running sync.WaitGroup
 	n.t.Cleanup(func() { client.Close(); server.Close(); running.Wait() })
 	for _, g := range n.gateways() {
-		n.client.ip("route add 10.2.%[1]d.2 via 10.1.%[1]d.1", g.number)
+		n.client.IP("route add 10.2.%[1]d.2 via 10.1.%[1]d.1", g.number)
 	}
 	running.Go(func() {
 		for i, begin := 0, time.Now(); ; i++ {
@@ -73,7 +73,7 @@ func (s *spray) count(label int64) (sent, arrived int) {
 func ban(n *network, _ habits) {
 	const lasts = 3 * expire
 	t, end := n.t, time.Now().Add(lasts)
-	must(t, n.a.Bans.Put(clientKey(), natBan{Until: n.a.now() + uint64(lasts)}))
+	must(t, n.a.Bans.Put(clientKey(), natBan{Until: uint64(n.a.Now() + lasts)}))
 	poll.Eventually(t, patience, "b has the ban", func() error {
 		return poll.Want(n.b.elements(n.b.Bans) == 1, "")
 	})

@@ -109,11 +109,12 @@ func variants() []variant {
 	}
 }
 
+func TestMain(m *testing.M) { agenttest.Main(m) }
+
 // TestNAT runs each variant on two gateways of its own.
 func TestNAT(t *testing.T) {
 	need.Root(t)
 	need.Kernel(t, 6, 6) // tcx
-	agent := agenttest.Program(t)
 
 	// Variants wait nearly all the time. t.Parallel would run only one for each CPU.
 	var all sync.WaitGroup
@@ -121,7 +122,7 @@ func TestNAT(t *testing.T) {
 	for _, v := range variants() {
 		all.Go(func() {
 			t.Run(v.name, func(t *testing.T) {
-				n := newNetwork(t, v.habits, agent, v.maps)
+				n := newNetwork(t, v.habits, v.maps)
 				n.checkCapture()
 				v.story(n, v.habits)
 				n.checkCapture()

@@ -4,7 +4,6 @@ package nat
 
 import (
 	"fmt"
-	"os/exec"
 	"slices"
 	"time"
 
@@ -56,19 +55,17 @@ func takeover(n *network, h habits) {
 // command runs a command of mapgossip with the gateway's agent, once that answers.
 func (g *gateway) command(name string) {
 	g.t.Helper()
-	poll.Eventually(g.t, patience, "the agent on "+g.name+" answers", func() error {
+	poll.Eventually(g.t, patience, "the agent on "+g.Name+" answers", func() error {
 		_, err := g.maps()
 		return err
 	})
-	if out, err := exec.Command(g.program, name, "--http", g.http()).CombinedOutput(); err != nil {
-		g.t.Fatalf("%s# mapgossip %s: %v\n%s", g.name, name, err, out)
-	}
+	g.Run(name)
 }
 
 // holds waits until the agent has the entries of so many connections.
 func (g *gateway) holds(connections int) {
 	g.t.Helper()
-	poll.Eventually(g.t, patience, fmt.Sprint("the agent on ", g.name, " holds ", connections, " connections"), func() error {
+	poll.Eventually(g.t, patience, fmt.Sprint("the agent on ", g.Name, " holds ", connections, " connections"), func() error {
 		maps, err := g.maps()
 		return poll.Want(maps["connections"].Entries == connections && maps["reverse"].Entries == connections, fmt.Sprint(maps, err))
 	})

@@ -30,7 +30,7 @@ func (n *network) serve() {
 		address := net.JoinHostPort(serverAddress, strconv.Itoa(int(port)))
 		var tcp net.Listener
 		var udp net.PacketConn
-		n.server.do(func() (err error) {
+		n.server.Do(func() (err error) {
 			// A connection that is silent must have no packets.
 			if tcp, err = (&net.ListenConfig{KeepAlive: -1}).Listen(n.t.Context(), "tcp", address); err == nil {
 				udp, err = net.ListenPacket("udp", address)
@@ -83,7 +83,7 @@ func (n *network) connect(from, to uint16) (begun []*connection) {
 	for _, address := range []net.Addr{net.TCPAddrFromAddrPort(local), net.UDPAddrFromAddrPort(local)} {
 		dialer := net.Dialer{LocalAddr: address, Timeout: patience, KeepAlive: -1, Control: sharePort}
 		c := new(connection)
-		n.client.do(func() (err error) {
+		n.client.Do(func() (err error) {
 			c.Conn, err = dialer.Dial(address.Network(), net.JoinHostPort(serverAddress, strconv.Itoa(int(to))))
 			return err
 		})
