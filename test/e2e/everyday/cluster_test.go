@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/test/agenttest"
+	"github.com/mapgossip/mapgossip/test/hosts"
 	"github.com/mapgossip/mapgossip/test/lab"
-	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/poll"
 )
 
@@ -33,6 +33,7 @@ var mustAskForScans = sync.OnceValue(func() bool { return !agenttest.Hooks() && 
 // cluster is some hosts that all run the same programs.
 type cluster struct {
 	t        *testing.T
+	lan      *hosts.LAN
 	programs []*program
 	hosts    []*host // The first host is the seed.
 	want     map[*program]elements
@@ -43,9 +44,7 @@ type cluster struct {
 
 // newCluster returns three hosts that are in sync, and whose maps have old elements.
 func newCluster(t *testing.T, programs []*program) *cluster {
-	need.Root(t)
-	need.Programs(t, "unshare", "mount")
-	c := &cluster{t: t, programs: programs, want: make(map[*program]elements)}
+	c := &cluster{t: t, lan: hosts.NewLAN(t), programs: programs, want: make(map[*program]elements)}
 	for _, p := range programs {
 		c.want[p] = make(elements)
 	}
@@ -64,8 +63,7 @@ func newCluster(t *testing.T, programs []*program) *cluster {
 
 // add boots a new host.
 func (c *cluster) add(name string) {
-	h := &host{cluster: c, name: name, address: agenttest.FreeAddress(c.t), http: agenttest.FreeAddress(c.t),
-		disk: c.t.TempDir(), pins: need.BPFFS(c.t)}
+	h := &host{cluster: c, Host: c.lan.Add(name)}
 	c.hosts = append(c.hosts, h)
 	h.boot()
 }
@@ -110,10 +108,10 @@ func (c *cluster) traffic(absent ...*host) {
 func (c *cluster) waitInSync() {
 	c.t.Helper()
 	for _, h := range c.hosts {
-		h.agent.WaitReady(c.t)
+		h.Agent.WaitReady(c.t)
 	}
 	for _, h := range c.hosts {
-		h.run("status", "--members", fmt.Sprint(len(c.hosts)), "--wait", agenttest.Patience.String())
+		h.WaitInSync(len(c.hosts))
 	}
 }
 
@@ -127,11 +125,11 @@ func (c *cluster) waitEqual(when string) {
 func (c *cluster) compare() (wrong error) {
 	for _, p := range c.programs {
 		for _, h := range c.hosts {
-			got, want := h.read(h.loaded.Maps[p.mapName]), c.want[p]
+			got, want := elements(h.Elements(h.loaded.Maps[p.mapName])), c.want[p]
 			for _, client := range slices.AppendSeq(slices.Sorted(maps.Keys(want)), maps.Keys(got)) {
 				if got.text(client) != want.text(client) {
 					wrong = errors.Join(wrong, fmt.Errorf("map %s on %s: client %d has %s, want %s",
-						p.mapName, h.name, client, got.text(client), want.text(client)))
+						p.mapName, h.Name, client, got.text(client), want.text(client)))
 					break
 				}
 			}
@@ -158,7 +156,7 @@ func (c *cluster) wantPromptInserts() {
 		for _, p := range c.programs {
 			for _, h := range c.hosts {
 				if err := h.loaded.Maps[p.mapName].Lookup(client, new(uint64)); err != nil {
-					c.t.Fatalf("map %s on %s lacks an insert on %s after %v: %v", p.mapName, h.name, from.name, hookDelay, err)
+					c.t.Fatalf("map %s on %s lacks an insert on %s after %v: %v", p.mapName, h.Name, from.Name, hookDelay, err)
 				}
 			}
 		}

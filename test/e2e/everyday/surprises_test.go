@@ -18,7 +18,7 @@ import (
 // overnight reboots a host after the tombstones of its absence are gone. Its loader writes a key
 // that the cluster has never had.
 func overnight(c *cluster, h *host) {
-	h.agent.Stop(c.t)
+	h.Agent.Stop(c.t)
 	c.deleteAndForget(c.oldClient(), h)
 	h.boot()
 	c.traffic(h)
@@ -31,7 +31,7 @@ func dropMap(c *cluster, h *host) {
 	h.omitted = forgetful
 	h.reload()
 	poll.Eventually(c.t, agenttest.Patience, "the map is released", func() error {
-		code, _, err := h.agent.Request("/v1/maps/" + forgetful.mapName)
+		code, _, err := h.Agent.Request("/v1/maps/" + forgetful.mapName)
 		if err != nil {
 			return err
 		}
@@ -47,33 +47,33 @@ func lateEntries(c *cluster, h *host) {
 	c.waitEqual("before the operation")
 	others, clients := c.hosts[:2], []uint32{c.oldClient(), c.oldClient(), c.oldClient()}
 	for _, other := range others {
-		other.agent.Stop(c.t)
+		other.Agent.Stop(c.t)
 	}
 	for _, p := range c.programs {
 		for _, client := range clients {
 			c.must(h.loaded.Maps[p.mapName].Put(client, uint64(7)))
 		}
 	}
-	h.agent.Stop(c.t)
+	h.Agent.Stop(c.t)
 	for _, other := range others {
-		other.start()
+		other.Start()
 	}
 	writer := others[0]
-	writer.agent.WaitReady(c.t)
+	writer.Agent.WaitReady(c.t)
 	for _, p := range c.programs { // The later writes are then provably newer.
-		writer.run("scan", p.mapName)
+		writer.Run("scan", p.mapName)
 	}
 	for _, client := range clients {
 		writer.visit(client)
 	}
-	h.start()
+	h.Start()
 }
 
 // changedDefault gives a default another value in the loader, and runs it on one host after the
 // other. The cluster wins, and each host must say so.
 func changedDefault(c *cluster, _ *host) {
 	for _, h := range c.hosts {
-		c.waitEqual("before the loader runs on " + h.name)
+		c.waitEqual("before the loader runs on " + h.Name)
 		h.changedDefault = true
 		h.load(emptyMaps)
 		h.wantFirstRead(allowlist, firstRead{Replaced: 1, Added: 1})
@@ -98,13 +98,13 @@ func missedRollout(c *cluster, missed *host) {
 	}
 	raise(c.hosts[0])
 	raise(c.hosts[1])
-	notice := fmt.Sprintf(`expire.*\b%[1]s\b|\b%[1]s\b.*expire`, missed.name)
+	notice := fmt.Sprintf(`expire.*\b%[1]s\b|\b%[1]s\b.*expire`, missed.Name)
 	for _, h := range c.hosts[:2] {
 		h.wantStatus(notice)
 	}
 	raise(missed)
 	for _, h := range c.hosts[:2] {
-		poll.Eventually(c.t, agenttest.Patience, "the notice ends on "+h.name, func() error {
+		poll.Eventually(c.t, agenttest.Patience, "the notice ends on "+h.Name, func() error {
 			out := h.status()
 			return poll.Want(!regexp.MustCompile(notice).MatchString(out), "status prints:\n"+out)
 		})
@@ -114,16 +114,16 @@ func missedRollout(c *cluster, missed *host) {
 // deleteAndForget deletes a client of the program forgetful, and waits until all hosts but the
 // absent ones have collected its tombstone.
 func (c *cluster) deleteAndForget(client uint32, absent ...*host) {
-	c.hosts[0].run("delete", forgetful.mapName, fmt.Sprint(client))
+	c.hosts[0].Run("delete", forgetful.mapName, fmt.Sprint(client))
 	delete(c.want[forgetful], client)
 	for _, h := range c.hosts {
 		if slices.Contains(absent, h) {
 			continue
 		}
-		poll.Eventually(c.t, agenttest.Patience, h.name+" collects the tombstone", func() error {
-			_, found := h.read(h.loaded.Maps[forgetful.mapName])[client]
+		poll.Eventually(c.t, agenttest.Patience, h.Name+" collects the tombstone", func() error {
+			_, found := h.Elements(h.loaded.Maps[forgetful.mapName])[client]
 			var m struct{ Tombstones int }
-			if err := h.agent.Get("/v1/maps/"+forgetful.mapName, &m); err != nil {
+			if err := h.Agent.Get("/v1/maps/"+forgetful.mapName, &m); err != nil {
 				return err
 			}
 			return poll.Want(!found && m.Tombstones == 0, "it has the element or a tombstone")
@@ -134,7 +134,7 @@ func (c *cluster) deleteAndForget(client uint32, absent ...*host) {
 // reload makes the agent read the host's present configuration.
 func (h *host) reload(further ...string) {
 	h.configure(further...)
-	h.agent.Send(h.t, syscall.SIGHUP)
+	h.Agent.Send(h.t, syscall.SIGHUP)
 }
 
 // firstRead has the counts that an agent reports of its first read of a map.
@@ -142,11 +142,11 @@ type firstRead struct{ Replaced, Deleted, Added int }
 
 func (h *host) wantFirstRead(p *program, want firstRead) {
 	h.t.Helper()
-	poll.Eventually(h.t, agenttest.Patience, h.name+" reports its first read", func() error {
+	poll.Eventually(h.t, agenttest.Patience, h.Name+" reports its first read", func() error {
 		var m struct {
 			FirstRead firstRead `json:"first_read"`
 		}
-		if err := h.agent.Get("/v1/maps/"+p.mapName, &m); err != nil {
+		if err := h.Agent.Get("/v1/maps/"+p.mapName, &m); err != nil {
 			return err
 		}
 		return poll.Want(m.FirstRead == want, fmt.Sprintf("it reports %+v, want %+v", m.FirstRead, want))
@@ -156,13 +156,13 @@ func (h *host) wantFirstRead(p *program, want firstRead) {
 // status returns what 'status --wait' prints. No notice may change its exit code.
 func (h *host) status() string {
 	h.t.Helper()
-	return h.run("status", "--wait", agenttest.Patience.String())
+	return h.Run("status", "--wait", agenttest.Patience.String())
 }
 
 // wantStatus waits until a line of 'status' matches a regular expression.
 func (h *host) wantStatus(pattern string) {
 	h.t.Helper()
-	poll.Eventually(h.t, agenttest.Patience, "status on "+h.name+" matches "+pattern, func() error {
+	poll.Eventually(h.t, agenttest.Patience, "status on "+h.Name+" matches "+pattern, func() error {
 		out := h.status()
 		return poll.Want(regexp.MustCompile(pattern).MatchString(out), "it prints:\n"+out)
 	})

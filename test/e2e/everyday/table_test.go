@@ -65,7 +65,7 @@ func TestEveryday(t *testing.T) {
 			// A sum that grows too high passes the right value on its way.
 			time.Sleep(oldAge)
 			for _, h := range c.hosts {
-				h.agent.Stop(t)
+				h.Agent.Stop(t)
 			}
 			c.must(c.compare())
 		})
@@ -90,10 +90,10 @@ func join(c *cluster, _ *host) {
 }
 
 func leave(c *cluster, h *host) {
-	h.run("leave")
+	h.Run("leave")
 	c.hosts = slices.DeleteFunc(c.hosts, func(other *host) bool { return other == h })
 	c.traffic()
-	h.agent.WantStopped(c.t)
+	h.Agent.WantStopped(c.t)
 }
 
 // wait demands equal maps as soon as 'status --wait' has said yes on the only host with traffic.
@@ -101,21 +101,21 @@ func wait(c *cluster, h *host) {
 	c.waitEqual("before the operation")
 	time.Sleep(oldAge)
 	c.traffic(c.hosts[0], c.hosts[1])
-	h.run("status", "--wait", agenttest.Patience.String())
+	h.Run("status", "--wait", agenttest.Patience.String())
 	c.must(c.compare())
 }
 
 // restart restarts the agent, while the host's programs go on.
 func restart(c *cluster, h *host) {
-	h.agent.Stop(c.t)
+	h.Agent.Stop(c.t)
 	c.traffic()
-	h.start()
+	h.Start()
 	c.traffic()
 }
 
 // reboot keeps only the host's disk.
 func reboot(c *cluster, h *host) {
-	h.agent.Stop(c.t)
+	h.Agent.Stop(c.t)
 	c.traffic(h)
 	h.boot()
 	c.traffic(h)
@@ -125,19 +125,15 @@ func reboot(c *cluster, h *host) {
 func reload(c *cluster, _ *host) {
 	added := make(map[*host]*ebpf.Map)
 	for _, h := range c.hosts {
-		m, err := ebpf.NewMap(&ebpf.MapSpec{Type: ebpf.Hash, KeySize: 4, ValueSize: 8, MaxEntries: 16})
-		c.must(err)
-		defer m.Close()
-		pin := filepath.Join(h.pins, "added")
-		c.must(m.Pin(pin))
+		m := h.NewMap("added", 16)
 		c.must(m.Put(c.newClient(), uint64(1)))
 		added[h] = m
-		h.reload(pin)
+		h.reload(filepath.Join(h.Pins, "added"))
 		c.traffic()
 	}
 	for h, m := range added {
-		poll.Eventually(c.t, agenttest.Patience, "the added map is replicated to "+h.name, func() error {
-			return poll.Want(len(h.read(m)) == len(added), "it lacks an element")
+		poll.Eventually(c.t, agenttest.Patience, "the added map is replicated to "+h.Name, func() error {
+			return poll.Want(len(h.Elements(m)) == len(added), "it lacks an element")
 		})
 	}
 }
@@ -163,16 +159,16 @@ func monthlyReset(c *cluster, _ *host) {
 // deleteDuringRestart deletes a counter while an agent is down. The client is back before the agent.
 func deleteDuringRestart(c *cluster, h *host) {
 	c.waitEqual("before the operation")
-	h.agent.Stop(c.t)
+	h.Agent.Stop(c.t)
 	first, second := c.hosts[0], c.hosts[1]
 	c.must(first.loaded.Maps[counter.mapName].Delete(uint32(regular)))
 	delete(c.want[counter], regular)
 	poll.Eventually(c.t, agenttest.Patience, "the delete is replicated", func() error {
-		_, found := second.read(second.loaded.Maps[counter.mapName])[regular]
+		_, found := second.Elements(second.loaded.Maps[counter.mapName])[regular]
 		return poll.Want(!found, "the element is still there")
 	})
 	c.traffic(h)
-	h.start()
+	h.Start()
 }
 
 // copyQuietMaps runs a loader that copies its maps, while no host has traffic.
