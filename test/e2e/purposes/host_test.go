@@ -4,7 +4,6 @@ package purposes
 
 import (
 	"encoding/binary"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -16,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mapgossip/mapgossip/test/agenttest"
+	"github.com/mapgossip/mapgossip/test/hosts"
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
@@ -150,9 +150,7 @@ func addReason(f filter, client uint32) {
 }
 
 func addEnd(f filter, client uint32) {
-	var now unix.Timespec
-	_ = unix.ClockGettime(unix.CLOCK_MONOTONIC, &now) // This clock always exists.
-	if err := f.table.Put(f.key(client), uint64(now.Nano()+int64(time.Hour))); err != nil {
+	if err := f.table.Put(f.key(client), uint64(hosts.Monotonic()+time.Hour)); err != nil {
 		f.t.Errorf("%s: %v", f.pin, err)
 	}
 }
@@ -163,36 +161,27 @@ type item struct {
 	Options map[string]string `yaml:",inline"`
 }
 
-// agent is a running agent, with the address of its HTTP API.
-type agent struct {
-	*agenttest.Agent
-	http string
-}
-
 // startPair starts two agents that share the maps of their filters, each map with its item's options.
-func startPair(t *testing.T, hosts [2][]filter, items []item) (pair [2]agent) {
-	binds := []string{agenttest.FreeAddress(t), agenttest.FreeAddress(t)}
+func startPair(t *testing.T, filters [2][]filter, items []item) (pair [2]*hosts.Host) {
+	lan := hosts.NewLAN(t)
 	for i, name := range []string{"a", "b"} {
-		for at, f := range hosts[i] {
+		for at, f := range filters[i] {
 			items[at].Options["target"] = f.pin
 		}
 		text, err := yaml.Dump(map[string][]item{"maps": items})
 		check(t, err)
-		dir := t.TempDir()
-		check(t, os.WriteFile(dir+"/config.yaml", text, 0o600))
-		http := agenttest.FreeAddress(t)
-		command := exec.Command(agenttest.Program(t), "agent", "--config", dir+"/config.yaml", "--node", name, "--bind", binds[i],
-			"--http", http, "--join", binds[0], "--keyring", agenttest.Keyring(t), "--state-dir", dir+"/state", "--capture", agenttest.Capture())
-		pair[i] = agent{agenttest.Start(t, agenttest.Config{Name: name, Command: agenttest.Local(command), HTTP: http}), http}
+		pair[i] = lan.Add(name)
+		pair[i].Configure("capture: " + agenttest.Capture() + "\n" + string(text))
+		pair[i].Start()
 	}
-	pair[0].WaitReady(t)
-	pair[1].WaitReady(t)
+	pair[0].Agent.WaitReady(t)
+	pair[1].Agent.WaitReady(t)
 	return pair
 }
 
 // settle waits until each agent has read its maps, and the other agent has its changes.
-func settle(t *testing.T, pair [2]agent) {
-	for _, a := range pair {
-		output(t, agenttest.Program(t), "status", "--http", a.http, "--members", "2", "--wait", agenttest.Patience.String())
+func settle(pair [2]*hosts.Host) {
+	for _, h := range pair {
+		h.WaitInSync(len(pair))
 	}
 }

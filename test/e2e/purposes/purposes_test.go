@@ -145,10 +145,10 @@ func TestAdvice(t *testing.T) {
 	defer running.Wait()
 	defer stop()
 	running.Go(func() { sendTraffic(ctx, alone) })
-	items := slices.Concat(askSuggest(t, alone), askStatus(t, first[0], plain[0]))
+	items := slices.Concat(askSuggest(t, alone), askStatus(t, first[0].Agent, plain[0]))
 	stop()
-	first[0].Stop(t)
-	first[1].Stop(t)
+	first[0].Agent.Stop(t)
+	first[1].Agent.Stop(t)
 	if t.Failed() {
 		return
 	}
@@ -161,11 +161,11 @@ func TestAdvice(t *testing.T) {
 		items[at].Options["name"] = []string{"suggest_", "status_"}[at/len(forms)] + forms[at%len(forms)].name()
 	}
 	pair := startPair(t, hosts, items)
-	for name, text := range holdsOf(t, pair[0]) {
+	for name, text := range holdsOf(t, pair[0].Agent) {
 		t.Fatalf("%s follows the advice, and yet: %s", name, text)
 	}
 	for number := range unbanHolds { // No owner wants more steps.
-		settle(t, pair)
+		settle(pair)
 		waitFor(t, len(items), func(at int) string {
 			f := forms[at%len(forms)]
 			if number >= len(f.wants) || f.wants[number].try(f, hosts[0][at], hosts[1][at]) {
@@ -305,7 +305,7 @@ func askSuggest(t *testing.T, filters []filter) []item {
 }
 
 // holdsOf returns the text of each hold, by the name of the map.
-func holdsOf(t *testing.T, a agent) map[string]string {
+func holdsOf(t *testing.T, a *agenttest.Agent) map[string]string {
 	var s status.Status
 	check(t, a.Get("/v1/status", &s))
 	holds := make(map[string]string)
@@ -318,7 +318,7 @@ func holdsOf(t *testing.T, a agent) map[string]string {
 }
 
 // askStatus returns an item for each map with what an agent without options advises.
-func askStatus(t *testing.T, a agent, filters []filter) (items []item) {
+func askStatus(t *testing.T, a *agenttest.Agent, filters []filter) (items []item) {
 	holds := holdsOf(t, a)
 	for at, f := range forms {
 		text, held := holds[f.name()]
