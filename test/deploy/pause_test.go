@@ -7,13 +7,13 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"testing"
 	"time"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/mapgossip/mapgossip/test/hosts"
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
@@ -22,30 +22,21 @@ import (
 // A busy machine can only lengthen the pause.
 func TestKeepalivedPause(t *testing.T) {
 	const pause = time.Second // docs/failover.md promises this time.
-	need.Root(t)
-	need.Programs(t, "keepalived", "ip")
-	runtime.LockOSThread() // The thread ends with the test, and the namespace with the thread.
-	if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
-		need.Skip(t, "needs a network namespace: "+err.Error())
-	}
-	ip := exec.Command("ip", "-batch", "-")
-	ip.Stdin = strings.NewReader(`link add eth0 up type veth peer name lan
+	network := hosts.NewNetwork(t)
+	need.Programs(t, "keepalived")
+	network.IP(`link add eth0 up type veth peer name lan
 		link add eth1 up type veth peer name wan
 		link set lan up
 		link set wan up
-		address add 192.0.2.1/24 dev eth0
-`)
-	if out, err := ip.CombinedOutput(); err != nil {
-		t.Fatalf("ip: %v: %s", err, out)
-	}
+		address add 192.0.2.1/24 dev eth0`)
 	neighbors := []struct {
 		socket              int
 		placeholder, shared string
 	}{
-		{listenARP(t, "lan"), "169.254.51.1", "192.0.2.100"},
-		{listenARP(t, "wan"), "169.254.51.2", "198.51.100.100"},
+		{listenARP(t, network, "lan"), "169.254.51.1", "192.0.2.100"},
+		{listenARP(t, network, "wan"), "169.254.51.2", "198.51.100.100"},
 	}
-	startKeepalived(t, strings.NewReplacer(
+	startKeepalived(t, network, strings.NewReplacer(
 		"/usr/libexec/keepalived/mapgossip.sh", "/bin/true",
 		"192.0.2.100/24", "192.0.2.100/24\n169.254.51.2/32 dev eth1\n198.51.100.100/24 dev eth1",
 	).Replace(read(t, "deploy/keepalived/keepalived.conf")))
@@ -60,8 +51,8 @@ func TestKeepalivedPause(t *testing.T) {
 	}
 }
 
-// startKeepalived runs keepalived in the calling thread's network namespace until the test ends.
-func startKeepalived(t *testing.T, config string) {
+// startKeepalived runs keepalived in a network until the test ends.
+func startKeepalived(t *testing.T, network *hosts.Network, config string) {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "keepalived.conf")
 	if err := os.WriteFile(file, []byte(config), 0o600); err != nil {
@@ -71,24 +62,23 @@ func startKeepalived(t *testing.T, config string) {
 		"--use-file", file, "--pid", file+".pid", "--vrrp_pid", file+".vrrp.pid")
 	c.Stderr = t.Output()
 	c.Cancel = func() error { return c.Process.Signal(unix.SIGTERM) }
-	if err := c.Start(); err != nil {
-		t.Fatal(err)
-	}
+	network.Do(c.Start)
 	t.Cleanup(func() { _ = c.Wait() })
 }
 
 // listenARP returns a socket that receives the ARP packets of an interface, with the kernel's
 // timestamps.
-func listenARP(t *testing.T, name string) int {
+func listenARP(t *testing.T, network *hosts.Network, name string) int {
 	t.Helper()
-	link, err := net.InterfaceByName(name)
-	if err != nil {
-		t.Fatal(err)
-	}
-	socket, err := unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	var link *net.Interface
+	var socket int
+	network.Do(func() (err error) {
+		link, err = net.InterfaceByName(name)
+		if err == nil {
+			socket, err = unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
+		}
+		return err
+	})
 	t.Cleanup(func() { _ = unix.Close(socket) })
 	arp := binary.NativeEndian.Uint16(binary.BigEndian.AppendUint16(nil, unix.ETH_P_ARP))
 	if err := errors.Join(
