@@ -26,7 +26,7 @@ func (r *run) isKept() bool { return r.option == keeps || r.kind.References }
 
 // items returns the cell's items in a host's configuration.
 func (r *run) items(h *host) string {
-	pin := h.pins + "/" + r.name
+	pin := h.Pins + "/" + r.name
 	lines := []string{"name: " + r.name, "target: " + pin}
 	switch r.form {
 	case inner:
@@ -82,7 +82,7 @@ func (r *run) declaration(h *host) string {
 	if r.without == withoutKind {
 		return r.kind.control
 	}
-	return strings.Replace(r.kind.text, "/ROWS", h.pins+"/rows_"+r.kind.Name, 1)
+	return strings.Replace(r.kind.text, "/ROWS", h.Pins+"/rows_"+r.kind.Name, 1)
 }
 
 func (r *run) fields(h *host) (fields []string) {
@@ -141,7 +141,7 @@ func (r *run) create(spec *ebpf.MapSpec) *ebpf.Map {
 }
 
 func (r *run) pin(h int, suffix string, m *ebpf.Map) *ebpf.Map {
-	path := r.hosts[h].pins + "/" + r.name + suffix
+	path := r.hosts[h].Pins + "/" + r.name + suffix
 	r.must(m.Pin(path + "_new"))
 	r.must(os.Rename(path+"_new", path))
 	return m

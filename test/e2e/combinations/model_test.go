@@ -110,7 +110,7 @@ func (r *run) hostForm(h int, n uint64) (number, tolerance uint64) {
 	switch k := r.kind; {
 	case n == 0, k.inKey():
 	case k.Kind == schema.Time:
-		moment := host.uptime() + r.epoch + time.Duration(n)*time.Second
+		moment := host.Uptime + r.epoch + time.Duration(n)*time.Second
 		if k.Deadline && !r.option.expires() {
 			moment += time.Hour
 		}
@@ -167,11 +167,11 @@ func (r *run) total(values [][]byte) (sum uint64) {
 // judge returns the first difference between the kernel maps and the model.
 func (r *run) judge() error {
 	for h, host := range r.hosts {
-		if host.agent == nil {
+		if host.Agent == nil {
 			continue
 		}
 		if err := r.judgeHost(h); err != nil {
-			return fmt.Errorf("host %s: %w", host.name(), err)
+			return fmt.Errorf("host %s: %w", host.Name, err)
 		}
 	}
 	return nil

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/field/schema"
+	"github.com/mapgossip/mapgossip/test/hosts"
 )
 
 const (
@@ -71,7 +72,7 @@ func (r *run) refreshesTime() bool {
 }
 
 // now returns the number that means this moment as a time.
-func (r *run) now() uint64 { return uint64((monotonic() - r.epoch) / time.Second) }
+func (r *run) now() uint64 { return uint64((hosts.Monotonic() - r.epoch) / time.Second) }
 
 // packet changes only the field and the counter.
 func (r *run) packet(p place, n uint64, step string) {
@@ -92,7 +93,7 @@ func (r *run) refreshTime(p place, other int) {
 		r.use(p, 0)
 		values, err := r.read(other)
 		if err == nil && (values[0] == nil || r.field.load(values[0]) <= before.high) {
-			err = fmt.Errorf("host %s has no later time", r.hosts[other].name())
+			err = fmt.Errorf("host %s has no later time", r.hosts[other].Name)
 		}
 		return err
 	})
@@ -105,7 +106,8 @@ func (r *run) takeOver(h int) {
 		return
 	}
 	if r.without == "" {
-		r.must(r.hosts[h].takeOver(r.name))
+		_, err := r.hosts[h].Try("takeover", r.name)
+		r.must(err)
 	}
 	if r.standby[h] {
 		r.standby[h] = false
@@ -147,7 +149,7 @@ func (r *run) shareWindow(places ...place) {
 			r.add(p, 1)
 			own[p.host]++
 			if total(p) <= own[p.host] {
-				err = fmt.Errorf("host %s counts only its own packets", r.hosts[p.host].name())
+				err = fmt.Errorf("host %s counts only its own packets", r.hosts[p.host].Name)
 			}
 		}
 		return err
@@ -245,7 +247,7 @@ func (r *run) move(p place) {
 		if has(p.host) {
 			r.erase(p)
 		}
-		return fmt.Errorf("host %s does not own the connection", r.hosts[p.host].name())
+		return fmt.Errorf("host %s does not own the connection", r.hosts[p.host].Name)
 	})
 	r.writer = p.host
 	r.removed(p, "the new owner's delete")

@@ -58,7 +58,7 @@ func (r *run) awaitChange() {
 }
 
 func (r *run) dumpOf(h *host) string {
-	return filepath.Join(h.disk, "state", "unconverted-"+r.name+".json")
+	return filepath.Join(h.Disk, "state", "unconverted-"+r.name+".json")
 }
 
 // afterChange demands that the new maps replicate, and that each agent says what has become of the old ones.
@@ -102,5 +102,5 @@ func (r *run) judgeStatus(h *host) error {
 	default:
 		return nil
 	}
-	return fmt.Errorf("host %s: %w: %q", h.name(), err, own.Lines())
+	return fmt.Errorf("host %s: %w: %q", h.Name, err, own.Lines())
 }

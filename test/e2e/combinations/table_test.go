@@ -22,6 +22,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/test/agenttest"
+	"github.com/mapgossip/mapgossip/test/hosts"
 )
 
 var (
@@ -153,14 +154,8 @@ type run struct {
 	err                 error
 }
 
-func monotonic() time.Duration {
-	var now unix.Timespec
-	_ = unix.ClockGettime(unix.CLOCK_MONOTONIC, &now) // Each kernel has this clock.
-	return time.Duration(now.Nano())
-}
-
 func newCluster(t *testing.T, cells []cell) *cluster {
-	cl := &cluster{t: t, hosts: newHosts(t), epoch: monotonic() - present*time.Second}
+	cl := &cluster{t: t, hosts: newHosts(t), epoch: hosts.Monotonic() - present*time.Second}
 	var err error
 	cl.jiffies, err = mapwatch.ReadJiffies()
 	must(t, err)
@@ -200,12 +195,13 @@ func (cl *cluster) play() {
 	if len(admitted) == 0 {
 		return
 	}
-	start := func(hosts ...int) {
-		for _, h := range hosts {
-			cl.hosts[h].start(admitted)
+	start := func(ids ...int) {
+		for _, h := range ids {
+			cl.hosts[h].configure(admitted)
+			cl.hosts[h].Start()
 		}
-		for _, h := range hosts {
-			cl.hosts[h].agent.WaitReady(cl.t)
+		for _, h := range ids {
+			cl.hosts[h].Agent.WaitReady(cl.t)
 		}
 	}
 	start(a, b)
@@ -215,7 +211,7 @@ func (cl *cluster) play() {
 	restarted := []int{a, b}
 	if !admitted[0].option.expires() {
 		restarted = []int{a, c}
-		cl.hosts[a].agent.Stop(cl.t)
+		cl.hosts[a].Agent.Stop(cl.t)
 		cl.each((*run).whileDown)
 		start(a)
 		cl.each((*run).afterRestart)
@@ -225,7 +221,7 @@ func (cl *cluster) play() {
 	cl.each(func(r *run) { r.finished = r.without != "" })
 	cl.each((*run).beforeChange)
 	for _, h := range restarted {
-		cl.hosts[h].agent.Stop(cl.t)
+		cl.hosts[h].Agent.Stop(cl.t)
 	}
 	cl.each((*run).changeStruct)
 	start(restarted...)
@@ -235,7 +231,8 @@ func (cl *cluster) play() {
 
 // check returns the agent's complaint about the maps of some runs. Host b has all options.
 func (cl *cluster) check(runs ...*run) (output string, code int) {
-	out, err := cl.hosts[b].command(runs, "--check").CombinedOutput()
+	cl.hosts[b].configure(runs)
+	out, err := cl.hosts[b].AgentCommand("--check").CombinedOutput()
 	output = string(out)
 	if at := strings.Index(output, "\nmapgossip: "); at >= 0 {
 		output = output[at:]
@@ -306,7 +303,7 @@ func (cl *cluster) decide(r *run) verdict {
 // each write that it cannot recognize, and of no other one.
 func (cl *cluster) decideWarnings(r *run) verdict {
 	var logged string
-	for line := range strings.Lines(cl.hosts[b].agent.Log.String()) {
+	for line := range strings.Lines(cl.hosts[b].Agent.Log.String()) {
 		if strings.Contains(line, "level=WARN") && strings.Contains(line, " map="+r.name+" ") {
 			logged += line
 		}

@@ -181,7 +181,7 @@ func (r *run) use(p place, n uint64) {
 // add adds to the counter atomically. It begins a window first, if the slot has none.
 func (r *run) add(p place, n uint64) {
 	if local := r.want[p.host].local; r.kind.Since != "" && local[r.slot(p)].low == 0 {
-		now := uint64(monotonic() + r.hosts[p.host].uptime())
+		now := uint64(r.hosts[p.host].Now())
 		local[r.slot(p)] = exactly(now)
 		r.store(p, r.start, now)
 	}
