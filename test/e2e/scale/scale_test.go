@@ -4,7 +4,6 @@ package scale
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/cilium/ebpf"
 
+	"github.com/mapgossip/mapgossip/test/agenttest"
 	"github.com/mapgossip/mapgossip/test/poll"
 )
 
@@ -25,6 +25,8 @@ const (
 	firstKeys   = 5000 // the first host writes these, each with its key as value
 	keysPerHost = 50   // that its program writes and deletes, from its number << 16 on
 )
+
+func TestMain(m *testing.M) { agenttest.Main(m) }
 
 // TestScale: a cluster grows from 2 to 30, loses its 28 oldest hosts to kill -9, and grows to 30 again.
 // The programs of all hosts write meanwhile. Nobody runs a command.
@@ -70,7 +72,7 @@ func (p *pool) write() (stop func()) {
 			}
 			p.mu.Unlock()
 			if err != nil {
-				p.t.Errorf("the program of %s changes its key %x: %v", h.name, key, err)
+				p.t.Errorf("the program of %s changes its key %x: %v", h.Name, key, err)
 				return
 			}
 			time.Sleep(50 * time.Millisecond)
@@ -96,12 +98,11 @@ func (p *pool) awaitReady(hosts []*host) {
 	p.await(fmt.Sprint(len(hosts), " new hosts are ready"), func() (waiting error) {
 		hosts = slices.DeleteFunc(hosts, func(h *host) bool {
 			if _, err := h.client.Get(p.t.Context(), "/readyz"); err != nil {
-				waiting = fmt.Errorf("%s: %w", h.name, err)
+				waiting = fmt.Errorf("%s: %w", h.Name, err)
 				return false
 			}
-			elements, err := h.elements()
-			if err = errors.Join(err, hasFirstKeys(elements)); err != nil {
-				p.t.Fatalf("%s is ready: %v", h.name, err)
+			if err := hasFirstKeys(h.Elements(h.m)); err != nil {
+				p.t.Fatalf("%s is ready: %v", h.Name, err)
 			}
 			return true
 		})
@@ -119,7 +120,7 @@ func (p *pool) awaitInSync() {
 		for ; len(hosts) > 0; hosts = hosts[1:] {
 			answer, err := hosts[0].client.Status(p.t.Context())
 			if err != nil {
-				return fmt.Errorf("%s: %w", hosts[0].name, err)
+				return fmt.Errorf("%s: %w", hosts[0].Name, err)
 			}
 			s, alive, reasons := answer.Value, 0, ""
 			for _, m := range s.Members {
@@ -132,7 +133,7 @@ func (p *pool) awaitInSync() {
 			}
 			if !s.InSync || !s.Healthy || alive != size || len(s.Members) != size {
 				return fmt.Errorf("%s: in sync %t, %d of %d members alive, not ready %q, unhealthy %q%s",
-					hosts[0].name, s.InSync, alive, len(s.Members), s.NotReady, s.Unhealthy, reasons)
+					hosts[0].Name, s.InSync, alive, len(s.Members), s.NotReady, s.Unhealthy, reasons)
 			}
 		}
 		return nil
@@ -143,21 +144,18 @@ func (p *pool) awaitInSync() {
 // of the running hosts have left under their keys. The last writes of a killed host may be lost.
 func (p *pool) equal() error {
 	hosts := p.running()
-	want, err := hosts[0].elements()
-	if err = errors.Join(err, hasFirstKeys(want)); err != nil {
+	want := hosts[0].Elements(hosts[0].m)
+	if err := hasFirstKeys(want); err != nil {
 		return err
 	}
 	for _, h := range hosts {
-		elements, err := h.elements()
-		if err != nil {
-			return err
-		}
+		elements := h.Elements(h.m)
 		if !maps.Equal(elements, want) {
-			return fmt.Errorf("the maps of %s and %s differ, with %d and %d elements", hosts[0].name, h.name, len(want), len(elements))
+			return fmt.Errorf("the maps of %s and %s differ, with %d and %d elements", hosts[0].Name, h.Name, len(want), len(elements))
 		}
 		maps.DeleteFunc(elements, func(key uint32, _ uint64) bool { return int(key>>16) != h.number })
 		if !maps.Equal(elements, h.written) {
-			return fmt.Errorf("the program of %s has left %v, and the maps have %v", h.name, h.written, elements)
+			return fmt.Errorf("the program of %s has left %v, and the maps have %v", h.Name, h.written, elements)
 		}
 	}
 	return nil
