@@ -56,6 +56,7 @@ func TestFilledCostsOneMap(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
+			synctest.Wait() // The new maps have woken goroutines, whose allocations would count.
 			return testing.AllocsPerRun(100, func() {
 				if filled, _ := a.Filled("map0"); filled {
 					t.Fatal("filled without the other member")
