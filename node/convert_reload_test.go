@@ -7,6 +7,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
+	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
@@ -72,6 +73,7 @@ const (
 // TestConvertInterrupted changes the configuration or the map again, while the first host of a
 // roll-out converts. No other member has its layout, so nothing could replace what it loses.
 func TestConvertInterrupted(t *testing.T) {
+	need.Long(t)
 	const third, thirdCounters = "port zone hits tenant", "value.zone: count\nvalue.hits: count"
 	var original []node.MapConfig
 	restore := func(c *node.Config) { c.Maps = original }

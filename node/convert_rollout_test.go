@@ -12,6 +12,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
@@ -565,6 +566,7 @@ func (r *rollout) retire(h *convertingHost) {
 // TestConvertRollout changes a struct while all hosts write, delete and count. Each story runs with
 // hooks for even seeds, and by scan for odd ones.
 func TestConvertRollout(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	for _, story := range []struct {
 		name string

@@ -16,6 +16,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
@@ -228,6 +229,7 @@ func TestConvertTakesNewMembersFromLoader(t *testing.T) {
 
 // TestConvertOtherFields changes the declared fields host by host, while the kernel maps stay.
 func TestConvertOtherFields(t *testing.T) {
+	need.Long(t)
 	for name, declare := range map[string]func(h *convertingHost, meanwhile func()){
 		"reload": func(h *convertingHost, meanwhile func()) {
 			h.Reconfigure(h.t, countsHits)
@@ -294,6 +296,7 @@ func TestConvertWarnsOfWrites(t *testing.T) {
 
 // A host that only sends never has the others' entries, so their absence from a new map is no delete.
 func TestSenderDeletesNothingWithNewMap(t *testing.T) {
+	need.Long(t)
 	for name, change := range map[string]func(h *convertingHost, members string){
 		"while the agent runs": func(h *convertingHost, members string) { h.pin(members) },
 		"before the agent": func(h *convertingHost, members string) {

@@ -13,6 +13,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/node/status"
+	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
@@ -69,6 +70,7 @@ func manyNames(count int) (names []string) {
 }
 
 func TestRenumberedEnumIsConverted(t *testing.T) {
+	need.Long(t)
 	for _, before := range []int{0, 300, 3000} { // An outline has no space for the most names.
 		for way, replace := range waysToReplace() {
 			t.Run(fmt.Sprint(way, before), func(t *testing.T) {
@@ -129,6 +131,7 @@ func (h *convertingHost) useType(mapType string) {
 }
 
 func TestOtherMapType(t *testing.T) {
+	need.Long(t)
 	types := []string{mapwatch.TypeHash, mapwatch.TypeLRUHash, mapwatch.TypeArray, mapwatch.TypePerCPUHash, mapwatch.TypeLRUPerCPUHash, mapwatch.TypePerCPUArray}
 	for i, from := range types {
 		for j, to := range types {
@@ -247,6 +250,7 @@ func (h *convertingHost) fill(from, to int) map[int]uint64 {
 // A small LRU map drops most entries from its store. That must delete nothing in a hash map. The first
 // drops are collected before the rollback, and later ones wait for a member that is down.
 func TestRollbackFromSmallLRUMap(t *testing.T) {
+	need.Long(t)
 	for name, size := range map[string]int{"converted": 1000, "refused": 10} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
@@ -31,6 +32,7 @@ func (h *convertingHost) hit(key int, n uint64) {
 
 // One client is busy on one side only, so the other side expires its element. Another client is idle on both sides.
 func TestRolloutOutlastsExpiry(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	const busy, idle = 1, 2
 	for _, mapType := range []string{mapwatch.TypeHash, mapwatch.TypeLRUHash} {

@@ -9,6 +9,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/state/fakefs"
+	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
@@ -29,6 +30,7 @@ func load(t *testing.T, h *nodetest.Host, n uint64) {
 }
 
 func TestLoaderDecidesWhatAdds(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	for _, m := range []struct{ mapType, fields string }{
 		{mapwatch.TypeHash, plainFields},
@@ -112,6 +114,7 @@ func TestGuessIsReported(t *testing.T) {
 
 // A loader saves the counters, and restores them after a reset on another host.
 func TestCopyNeverWinsOverMissedReset(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	// Each absence calls reset while the host's programs have no map.
 	absences := map[string]func(h *nodetest.Host, reset func()){
@@ -153,6 +156,7 @@ func TestCopyNeverWinsOverMissedReset(t *testing.T) {
 
 // A loader copies the sum, which changes before the pin moves.
 func TestOutdatedCopyNeverRaisesSum(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	for _, c := range []struct {
 		fields string

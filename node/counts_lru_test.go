@@ -77,6 +77,7 @@ type lruStory struct {
 // TestSumLawInLRUMaps checks that a sum is never too high, and is exact while no host evicts the
 // element. Each story begins without evictions, and then loses the element in every way.
 func TestSumLawInLRUMaps(t *testing.T) {
+	need.Long(t)
 	for s := range nodetest.Seeds(96) {
 		t.Run(fmt.Sprint("seed ", s), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -320,6 +321,7 @@ func TestCounterWrapsInLRUMap(t *testing.T) {
 
 // TestFloodLeavesNoCounts sends 40 times as many sources as the maps hold, while agents are killed.
 func TestFloodLeavesNoCounts(t *testing.T) {
+	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
 		hosts := startLRUQuota(t, 1, mapwatch.TypeLRUHash, func(*node.Config) {})
 		capacity, key, sent := hosts[0].Map.Shape().MaxEntries, client, uint64(0)
@@ -349,6 +351,7 @@ func TestFloodLeavesNoCounts(t *testing.T) {
 
 // Each renewal is sent again and evicts another element, so keys that have counted once must get none.
 func TestFloodWithCountsIsNotRenewed(t *testing.T) {
+	need.Long(t)
 	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
 		hosts := startLRUQuota(t, 1, mapwatch.TypeLRUHash, mode)
 		capacity := hosts[0].Map.Shape().MaxEntries

@@ -10,6 +10,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 	"github.com/mapgossip/mapgossip/test/simnet"
 )
@@ -130,6 +131,7 @@ func TestResetTakesEffectOnce(t *testing.T) {
 }
 
 func TestDeletedCountsStayDeleted(t *testing.T) {
+	need.Long(t)
 	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
 		hosts := startQuota(t, 1, plainFields, mode)
 		hosts.add(t, 100)
@@ -206,6 +208,7 @@ func TestExpiryOnOneSideKeepsCounts(t *testing.T) {
 
 // One host expires an element first. The others must not take the loss of its share for a use.
 func TestIdleCounterExpiresOnce(t *testing.T) {
+	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
 		const expire = 12 * time.Second
 		var ahead time.Duration
@@ -236,6 +239,7 @@ func TestIdleCounterExpiresOnce(t *testing.T) {
 }
 
 func TestCopiedCountsAreNoTraffic(t *testing.T) {
+	need.Long(t)
 	for _, c := range []struct {
 		fields      string
 		found, want uint64
@@ -297,6 +301,7 @@ func (hosts quotaHosts) rollOut(t *testing.T, restarts bool, change func(*node.M
 }
 
 func TestSumsOutliveOtherOptions(t *testing.T) {
+	need.Long(t)
 	for name, change := range map[string]func(*node.MapConfig){
 		"field": func(c *node.MapConfig) { c.Fields += "\nvalue[12:16]: local" },
 		"name":  func(c *node.MapConfig) { c.Name = "usage" },
@@ -321,6 +326,7 @@ func TestSumsOutliveOtherOptions(t *testing.T) {
 }
 
 func TestDeclaringACounter(t *testing.T) {
+	need.Long(t)
 	for before, want := range map[string]uint64{"": 500, "value[0:8]: local": 1500} {
 		for _, restarts := range []bool{false, true} {
 			t.Run(fmt.Sprint(before, restarts), func(t *testing.T) {
@@ -377,6 +383,7 @@ func TestResetBesideSender(t *testing.T) {
 // TestResetLawInCluster is reconcile's TestResetLaw for whole agents. Each addition is another bit.
 // A round mixes operations and faults, and ends when the hosts agree.
 func TestResetLawInCluster(t *testing.T) {
+	need.Long(t)
 	for s := range nodetest.Seeds(48) {
 		t.Run(fmt.Sprint("seed ", s), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -454,6 +461,7 @@ func (hosts quotaHosts) playRound(t *testing.T, random *rand.Rand, exact bool, b
 // TestLocalDeleteIsNoReset checks that a delete which events=update keeps local leaves the sum alone,
 // also if the element is back before the agent has seen the delete.
 func TestLocalDeleteIsNoReset(t *testing.T) {
+	need.Long(t)
 	for name, test := range map[string]struct {
 		lower func(*testing.T, *nodetest.Host)
 		pause time.Duration

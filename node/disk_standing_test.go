@@ -7,12 +7,14 @@ import (
 
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
 // TestSavedStandingFollowsKernel has entries that are saved as waiting, and that reach the kernel map
 // later. If the disk still said that they wait, a restart would undo what programs wrote meanwhile.
 func TestSavedStandingFollowsKernel(t *testing.T) {
+	need.Long(t)
 	const keys = 4
 	refuses := func(h *nodetest.Host) { h.Map.FailApply(1_000_000, errors.New("refused")) }
 	accepts := func(h *nodetest.Host) { h.Map.FailApply(0, nil) }

@@ -13,6 +13,7 @@ import (
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/node/status"
 	"github.com/mapgossip/mapgossip/state/fakefs"
+	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
@@ -61,6 +62,7 @@ func wantEverywhere(t *testing.T, want map[int]int, hosts ...*nodetest.Host) {
 // The other members have stopped waiting for the host, so they take its pre-existing elements for
 // deleted. Its state knows better.
 func TestLoadersNewKeySurvivesLongAbsence(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	boots := map[string]func(*testing.T, *nodetest.Rig, *nodetest.Host){
 		"loader first": func(t *testing.T, _ *nodetest.Rig, c *nodetest.Host) {
@@ -326,6 +328,7 @@ func operatorPuts(t *testing.T, h *nodetest.Host, key, value int) {
 }
 
 func TestOmittedKeysAreReported(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	for name, restart := range loaderRestarts() {
 		t.Run(name, func(t *testing.T) {

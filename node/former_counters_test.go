@@ -10,6 +10,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/state/fakefs"
+	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
@@ -50,6 +51,7 @@ func (hosts quotaHosts) wantBoth(t *testing.T, when string, first uint64, second
 
 // The first counter stays exact under traffic while the second is added, removed and declared again.
 func TestCounterChangesBesideAnother(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	for _, mapType := range []string{mapwatch.TypeHash, mapwatch.TypeLRUHash, mapwatch.TypeArray, mapwatch.TypePerCPUHash} {
 		for way, change := range ways {
@@ -95,6 +97,7 @@ func TestCounterChangesBesideAnother(t *testing.T) {
 }
 
 func TestOnlyCounterIsDeclaredAgain(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	for _, c := range []struct{ mapType, with, without string }{
 		{mapwatch.TypeHash, quotaFields, ""},
@@ -171,6 +174,7 @@ func TestCounterIsAddedWithoutState(t *testing.T) {
 }
 
 func TestOnlyCounterIsDeclaredWithoutState(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	for _, c := range []struct {
 		name, first, last string
@@ -215,6 +219,7 @@ func TestOnlyCounterIsDeclaredWithoutState(t *testing.T) {
 // The third host is away while the others remove the second counter and declare it again. It returns
 // with shares that their plain number already includes, also with one of a replaced kernel map.
 func TestSecondCounterReturnsWhileHostIsAway(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	const keys = 1000 // The counts of so many elements arrive in several frames.
 	stop := func(hosts quotaHosts) { hosts[2].Down(false) }

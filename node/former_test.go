@@ -9,6 +9,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
@@ -36,6 +37,7 @@ func takeOut(t *testing.T, h *nodetest.Host, change mapChange) []node.MapConfig 
 }
 
 func TestDeletedKeyStaysDeletedWhenMapReturns(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	for name, s := range map[string]struct {
 		out, back mapChange
@@ -211,6 +213,7 @@ var ways = map[string]mapChange{"reload": byReload, "restart": byRestart}
 
 // A reload and a restart must both keep the elements and the sums, while programs go on counting.
 func TestDetourKeepsMapsAndSums(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	detours := map[string]detour{
 		"taken out":     {takenOut, unchanged},

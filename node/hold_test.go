@@ -14,6 +14,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/node/status"
+	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
@@ -105,6 +106,7 @@ func TestProofHoldsMapBackFromTheStart(t *testing.T) {
 }
 
 func TestNewProgramHoldsMapBack(t *testing.T) {
+	need.Long(t)
 	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
 		a, b := preparePair(t, mode)
 		upAndSettle(a, b)
@@ -169,6 +171,7 @@ func (k *slowReader) Uses(ctx context.Context, ids []uint32) ([]code.Use, error)
 }
 
 func TestReloadEndsHoldAndLosesNothing(t *testing.T) {
+	need.Long(t)
 	for fields, want := range map[string]map[int]int{
 		"value: same":          {1: 50, 2: 20, 3: 30},
 		"value[0:8]: same":     {1: 50, 2: 20, 3: 30},
@@ -209,6 +212,7 @@ func TestReloadEndsHoldAndLosesNothing(t *testing.T) {
 
 // A key that the cluster deletes during a long hold of one host stays deleted.
 func TestHoldUndoesNoDelete(t *testing.T) {
+	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
 		a, b := preparePair(t, func(c *node.Config) { c.ForgetAfter = 10 * time.Minute })
 		upAndSettle(a, b)
@@ -314,6 +318,7 @@ func TestUnreadableCodeHoldsNothingBack(t *testing.T) {
 
 // A hold loses no more than a stopped agent does.
 func TestEditsDuringHoldCount(t *testing.T) {
+	need.Long(t)
 	for _, line := range []string{"value: same", "value.hits: count up", "value.hits: local"} {
 		for _, restart := range []bool{false, true} {
 			t.Run(fmt.Sprint(line, ", restart ", restart), func(t *testing.T) {

@@ -16,6 +16,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/node/status"
+	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
@@ -126,6 +127,7 @@ func TestMapWithoutAnyProgramIsFit(t *testing.T) {
 // TestLostProgramSurvivesRestarts: the agent ends as soon as it is fit, and the program dies while
 // it is down. No later run says yes, although its listings are slow.
 func TestLostProgramSurvivesRestarts(t *testing.T) {
+	need.Long(t)
 	for _, kill := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			h := nodetest.New(t, 1, nodetest.LAN).PrepareHost(0)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
@@ -52,6 +53,7 @@ func TestLateRefreshLosesToLaterWrite(t *testing.T) {
 // TestOtherHostsCountsAreNoUse checks that the counts which the agent adds to an element do not make
 // its host the owner, although that host has counted in the element before.
 func TestOtherHostsCountsAreNoUse(t *testing.T) {
+	need.Long(t)
 	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
 		r := nodetest.New(t, 1, nodetest.LAN)
 		var hosts [2]*nodetest.Host

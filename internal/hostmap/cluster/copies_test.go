@@ -9,6 +9,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
@@ -87,6 +88,7 @@ func TestChangedCopyWinsOverDeletedOne(t *testing.T) {
 
 // A copy that the agent has never written is no delete.
 func TestUnwrittenCopyIsNoDelete(t *testing.T) {
+	need.Long(t)
 	withInnerHashes(t, func(t *testing.T, a, b *nodetest.Balancer) {
 		a.Own[2].FailApply(1_000_000, errors.New("refused"))
 		a.Set(t, 0, 2, 5)
@@ -179,6 +181,7 @@ func TestRecordedUpdateWinsOverEarlierChange(t *testing.T) {
 
 // TestDeleteOfOneLRUCopy needs hooks, because its maps may evict at any time.
 func TestDeleteOfOneLRUCopy(t *testing.T) {
+	need.Long(t)
 	for name, test := range map[string]struct {
 		options node.MapOptions
 		want    int

@@ -10,6 +10,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/state/fakefs"
+	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
@@ -101,6 +102,7 @@ var (
 const timeField = "value[0:4]: time s\n"
 
 func TestAnyCPUTimes(t *testing.T) {
+	need.Long(t)
 	withAnyCPUs(t, node.MapOptions{Fields: timeField}, perCPUTypes, func(p anyCPUs) {
 		p.insert(p.lastCPU(), flow{uptime + 1000, 0})
 		p.want("the insert of a bare time", flow{uptime + 1000, 0})
@@ -134,6 +136,7 @@ func TestAnyCPUTimesWithRefresh(t *testing.T) {
 }
 
 func TestAnyCPUZerosAndEarlierValues(t *testing.T) {
+	need.Long(t)
 	withAnyCPUs(t, node.MapOptions{}, perCPUTypes, func(p anyCPUs) {
 		p.insert(p.lastCPU(), flow{state: 1})
 		p.want("the insert", flow{state: 1})
@@ -174,6 +177,7 @@ func TestAnyCPUNewElement(t *testing.T) {
 
 // No agent has levelled an element that is older than the agent's first start.
 func TestAnyCPUPreexistingElement(t *testing.T) {
+	need.Long(t)
 	for _, fields := range []string{"", timeField} {
 		withAnyCPUs(t, node.MapOptions{Fields: fields}, perCPUTypes, func(p anyCPUs) {
 			connection := flow{uptime - 10, 1}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 )
 
@@ -45,6 +46,7 @@ func useInner(h *nodetest.Balancer, cpus []int) {
 // TestStayingInnerMapKeepsChanges changes and deletes elements in the inner map of CPU 1, all the
 // while the agent follows a change of the outer map.
 func TestStayingInnerMapKeepsChanges(t *testing.T) {
+	need.Long(t)
 	for name, c := range map[string]struct{ before, after []int }{
 		"third map":   {[]int{1, 2}, []int{0, 1, 2}},
 		"second map":  {[]int{1}, []int{0, 1}},
@@ -86,6 +88,7 @@ func TestStayingInnerMapKeepsChanges(t *testing.T) {
 }
 
 func TestEntriesWinOverNewInnerMap(t *testing.T) {
+	need.Long(t)
 	withHashesAndRoomyLRUs(t, func(t *testing.T, inner mapwatch.Shape, a, b *nodetest.Balancer) {
 		a.Set(t, 0, 2, 5)
 		a.Set(t, 0, 3, 5)
@@ -126,6 +129,7 @@ func TestRefusalOfNewInnerMapIsNoDelete(t *testing.T) {
 // TestEmptiedInnerMapIsNoDelete empties an inner map that has left the outer map. Hooks would report
 // those deletes before the agent knows that the map has left.
 func TestEmptiedInnerMapIsNoDelete(t *testing.T) {
+	need.Long(t)
 	withHashesAndRoomyLRUs(t, func(t *testing.T, _ mapwatch.Shape, a, b *nodetest.Balancer) {
 		a.Down(false)
 		a.Config.Capture = mapwatch.ModeScan
@@ -139,6 +143,7 @@ func TestEmptiedInnerMapIsNoDelete(t *testing.T) {
 
 // TestEvictedCopyIsNoDeleteAfterRemoval removes the only inner map that still has a key.
 func TestEvictedCopyIsNoDeleteAfterRemoval(t *testing.T) {
+	need.Long(t)
 	withRoomyLRUs(t, func(t *testing.T, a, b *nodetest.Balancer) {
 		useInner(a, []int{0, 1})
 		nodetest.Pass(time.Minute)
@@ -161,6 +166,7 @@ func TestEvictedCopyIsNoDeleteAfterRemoval(t *testing.T) {
 
 // TestStayingInnerMapKeepsChangesWithInto swaps one watched map, while the fallback maps stay.
 func TestStayingInnerMapKeepsChangesWithInto(t *testing.T) {
+	need.Long(t)
 	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
 		const changed, steps = 100, 60
 		r := nodetest.New(t, 0, nodetest.LAN)
