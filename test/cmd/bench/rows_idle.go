@@ -138,7 +138,7 @@ func refreshLine(b *bench, what string, records bool) (_ []line, err error) {
 	const (
 		refresh = 15 * time.Second
 		scans   = usualScans / (refresh / 2) // Exactly one of these scans compares the whole map.
-		warmUp  = 11                         // So many scans after the start compare every element.
+		warmUp  = 11 * refresh / 2           // For so long after the start, scans can compare every element.
 	)
 	f, err := newFlow(b.entries)
 	if err != nil {
@@ -149,7 +149,9 @@ func refreshLine(b *bench, what string, records bool) (_ []line, err error) {
 	if err := errors.Join(f.source.fill(b.entries), f.writer.call("Agent.Start", args, new(string))); err != nil {
 		return nil, err
 	}
-	if _, _, err := awaitScans(f.writer, warmUp); err != nil {
+	time.Sleep(warmUp) // The count of scans includes the extra ones, so it does not show this time.
+	scansBefore, _, err := awaitScans(f.writer, 1)
+	if err != nil {
 		return nil, err
 	}
 	var bare time.Duration
@@ -164,7 +166,7 @@ func refreshLine(b *bench, what string, records bool) (_ []line, err error) {
 				bare += processCPU() - before
 				time.Sleep(began + (i+1)*refresh/2 - now())
 			}
-			_, _, err := awaitScans(f.writer, warmUp+uint64(scans)) // An agent that falls behind must not look cheap.
+			_, _, err := awaitScans(f.writer, scansBefore+uint64(scans)) // An agent that falls behind must not look cheap.
 			return err
 		})
 	})
