@@ -64,14 +64,14 @@ func (mt *matcher) unmatched() (targets []string) {
 
 // checkOuters returns an error for each pattern PIN/* whose PIN is a map of maps, unless its options
 // say that the inner maps are one. It lets a start or a reload fail before a map is bound. If the
-// outer map comes later, hostmap.Opener.Fits refuses it then.
+// outer map comes later, hostmap.Opener.Open refuses it then.
 func (mt *matcher) checkOuters(configured option.Set) error {
 	var faults []error
 	for _, c := range configured {
 		if !option.IsPattern(c.MapConfig) || !mt.isOuter(c.Target) {
 			continue
 		}
-		m, err := option.WithProfile(option.MapAt(c, option.NameOf(c.Target), c.Target).MapConfig)
+		m, err := option.AsOuter(c)
 		if err != nil { // The pattern skips the map, and says why.
 			continue
 		}
@@ -235,6 +235,11 @@ func (x *expansion) mapAt(pin string, c option.Parsed, known profile.Profile) (o
 	m := option.MapAt(c, option.NameOf(pin), pin)
 	if other, twice := x.names[m.Name]; twice {
 		return m, fmt.Errorf("the name %s is taken by %s: give one of them a --map NAME=TARGET of its own", m.Name, other)
+	}
+	if option.IsInner(pin) && option.IsDirectoryPattern(c) {
+		// The agent has not kept the capability to examine inner maps. The binder reports the missing option.
+		outer, err := option.AsOuter(c)
+		return option.Parse(outer), err
 	}
 	shape, err := x.examine(m)
 	if err == nil && c.Profile != "" {

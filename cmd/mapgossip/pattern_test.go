@@ -1,6 +1,7 @@
 package main
 
 import (
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/api/fake"
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/node/status"
 	"github.com/mapgossip/mapgossip/test/need"
 )
@@ -89,4 +91,45 @@ func TestUnmatchedPattern(t *testing.T) {
 	if r.code != 0 || !strings.Contains(r.stdout, "warning: "+want) {
 		t.Errorf("code %d:\n%s%s", r.code, r.stdout, r.stderr)
 	}
+}
+
+// A reload can add DIR/* before the loader has created DIR, although the agent has dropped CAP_SYS_ADMIN.
+func TestReloadAddsLaterDirectory(t *testing.T) {
+	need.Long(t)
+	t.Parallel()
+	dir := need.BPFFS(t)
+	pinMap(t, dir+"/flows", 8)
+	text := "capture: scan\nmaps:\n  - target: " + dir + "/flows\n"
+	file := writeFile(t, text, 0o600)
+	a := startAgent(t, "a", "--config", file)
+	a.WaitLog(t, "capabilities dropped")
+
+	rewriteFile(t, file, text+"  - target: "+dir+"/later/*\n")
+	a.hangUp(t, "reloaded")
+	if log := a.Log.String(); strings.Contains(log, refused) {
+		t.Fatalf("the reload was refused:\n%s", log)
+	}
+	if err := os.Mkdir(dir+"/later", 0o700); err != nil {
+		t.Fatal(err)
+	}
+	pinMap(t, dir+"/later/acl", 8)
+	a.wantStatus(t, "has the later map", func(s status.Status) bool { return s.Ready && len(s.Maps) == 2 && s.Maps[1].Error == "" })
+}
+
+// If PIN/* turns out to be a map of maps, the agent names the missing option, and not the capability that it has dropped.
+func TestLateOuterMapNamesTheOption(t *testing.T) {
+	need.Long(t)
+	t.Parallel()
+	dir := need.BPFFS(t)
+	a := startAgent(t, "a", "--capture", "scan", "--map", dir+"/tenants/*")
+	a.WaitLog(t, "capabilities dropped")
+
+	inner := &ebpf.MapSpec{Type: ebpf.Hash, KeySize: 4, ValueSize: 8, MaxEntries: 8}
+	pinSpec(t, dir+"/tenants", &ebpf.MapSpec{
+		Type: ebpf.ArrayOfMaps, KeySize: 4, ValueSize: 4, MaxEntries: 1, InnerMap: inner,
+		Contents: []ebpf.MapKV{{Key: uint32(0), Value: pinSpec(t, dir+"/first", inner)}},
+	})
+	a.wantStatus(t, "names the option", func(s status.Status) bool {
+		return !s.Ready && strings.Contains(strings.Join(s.Findings.Lines(), "\n"), option.InnerChoice)
+	})
 }

@@ -34,7 +34,7 @@ func withGrant(err error, o config.Options) error {
 // missing returns the capabilities that the targets need beyond the unit's, and that the process lacks
 // according to the function "has".
 func (d requirements) missing(has func(cap.Value) bool) (missing []cap.Value) {
-	if d.surelyByID && !has(cap.SYS_ADMIN) {
+	if d.byID && !has(cap.SYS_ADMIN) {
 		missing = append(missing, cap.SYS_ADMIN)
 	}
 	if d.netAdmin && !has(cap.NET_ADMIN) {

@@ -17,7 +17,7 @@ func TestMissingCapabilities(t *testing.T) {
 	ofUnit := func(v cap.Value) bool { return v == cap.BPF || v == cap.PERFMON }
 	dir := t.TempDir()
 	for target, want := range map[string]bool{"name:rules": true, "id:7": true, "dev:eth0/rules": true, dir + "/rules": false, dir + "/later/*": false} {
-		d, err := requirementsOf(config.Options{Config: node.Config{Maps: []node.MapConfig{{Name: "m", Target: target}}}})
+		d, err := requirementsOf(config.Options{Config: node.Config{Maps: []node.MapConfig{{Target: target}}}})
 		if err != nil {
 			t.Fatal(err)
 		}

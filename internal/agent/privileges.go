@@ -2,9 +2,7 @@ package agent
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -39,8 +37,6 @@ type requirements struct {
 	symbols        bool     // symbols means that the hooks need addresses from /proc/kallsyms.
 	byID           bool     // byID means that a map is opened by ID, as id:, name: and inner maps are.
 	netAdmin       bool     // netAdmin means that a dev: target needs CAP_NET_ADMIN on this kernel.
-	surelyByID     bool     // surelyByID is byID without the targets PATH/* whose PATH may be a directory.
-	missingOuter   string   // missingOuter is the PATH of a target PATH/* if PATH does not exist, and so may become a map of maps.
 	inaccessible   []string // inaccessible lists the files that this user cannot open without capabilities.
 	foreignKeyring string   // foreignKeyring is the keyring's path if rewriting the file needs chown(2).
 }
@@ -57,11 +53,16 @@ func requirementsOf(o config.Options) (requirements, error) {
 	var files []string
 	var targets []string
 	for _, m := range o.Config.Maps {
-		if targets = append(targets, m.Target); m.Into != "" {
-			targets = append(targets, m.Into)
-		}
 		m, _ = option.WithProfile(m) // Config.Validate has already reported an invalid profile.
 		parsed := option.Parse(m)
+		if option.IsDirectoryPattern(parsed) {
+			files = append(files, m.Target)
+		} else {
+			targets = append(targets, m.Target)
+		}
+		if m.Into != "" {
+			targets = append(targets, m.Into)
+		}
 		for _, a := range parsed.Allocators {
 			targets = append(targets, a.Target)
 		}
@@ -82,15 +83,10 @@ func requirementsOf(o config.Options) (requirements, error) {
 		if outer, inner := target.Outer(); inner { // PATH/* needs map IDs if PATH is a map of maps, but not if PATH is a directory.
 			if stat, err := os.Stat(outer.Path); err != nil || !stat.IsDir() {
 				d.byID, target = true, outer
-				d.surelyByID = d.surelyByID || err == nil
-				if outer.Path != "" && errors.Is(err, fs.ErrNotExist) {
-					d.missingOuter = outer.Path
-				}
 			}
 		}
 		if target.Path == "" {
 			d.byID = true
-			d.surelyByID = true
 		} else {
 			files = append(files, target.Path)
 		}

@@ -14,6 +14,7 @@ import (
 	"kernel.org/pub/linux/libs/security/libcap/cap"
 
 	"github.com/mapgossip/mapgossip/internal/agent/config"
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/test/need"
 )
@@ -138,35 +139,31 @@ func TestDemandsByID(t *testing.T) {
 	if err := os.WriteFile(pin, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
+	same := node.MapOptions{Inner: option.InnerSame}
 	for _, test := range []struct {
-		target, into string
-		want         bool
+		target  string
+		options node.MapOptions
+		want    bool
 	}{
-		{dir + "/flows", "", false},
-		{dir + "/*", "", false},
-		{pin + "/*", "", true},
-		{dir + "/flows", pin + "/*", true},
-		{"name:flows/*", "", true},
+		{dir + "/flows", node.MapOptions{}, false},
+		{dir + "/*", node.MapOptions{}, false},
+		{dir + "/*", same, false},
+		{pin + "/*", same, true},
+		{dir + "/flows", node.MapOptions{Into: pin + "/*"}, true},
+		{"name:flows/*", same, true},
+
+		// Only the options tell what a missing path may become.
+		{dir + "/later/*", node.MapOptions{}, false},
+		{dir + "/later/*", node.MapOptions{Profile: "nat64"}, false},
+		{dir + "/later/*", same, true},
+		{dir + "/lru_mapping/*", node.MapOptions{Profile: "katran"}, true},
+		{dir + "/flows", node.MapOptions{Into: dir + "/later/*"}, true},
 	} {
 		var o config.Options
-		o.Config.Maps = []node.MapConfig{{Target: test.target, MapOptions: node.MapOptions{Into: test.into}}}
+		o.Config.Maps = []node.MapConfig{{Target: test.target, MapOptions: test.options}}
 		d, err := requirementsOf(o)
 		if err != nil || d.byID != test.want {
-			t.Errorf("%s into %q: by ID %t, %v", test.target, test.into, d.byID, err)
+			t.Errorf("%s with %+v: by ID %t, %v", test.target, test.options, d.byID, err)
 		}
-	}
-}
-
-func TestReloadNamesMissingDirectory(t *testing.T) {
-	dir := filepath.Join(t.TempDir(), "nat")
-	d, err := requirementsOf(config.Options{Config: node.Config{Maps: []node.MapConfig{{Target: dir + "/*"}}}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := d.droppedError([]cap.Value{cap.SYS_ADMIN}); !strings.Contains(err.Error(), "create the directory "+dir) {
-		t.Errorf("%v, want the remedy for a directory that does not exist", err)
-	}
-	if err := d.droppedError([]cap.Value{cap.CHOWN}); strings.Contains(err.Error(), dir) {
-		t.Errorf("%v, but the directory is not the cause", err)
 	}
 }

@@ -133,20 +133,16 @@ func checkCapabilities(o config.Options, dropped []cap.Value) error {
 	}
 	needed := d.kept(func(v cap.Value) bool { return slices.Contains(dropped, v) || hasCapability(v) })
 	if missing := slices.DeleteFunc(needed, hasCapability); len(missing) > 0 {
-		return d.droppedError(missing)
+		return droppedError(missing)
 	}
 	return nil
 }
 
 // droppedError returns the error for a reload that needs capabilities which the agent has dropped.
-func (d requirements) droppedError(missing []cap.Value) error {
+func droppedError(missing []cap.Value) error {
 	var names []string
 	for _, v := range missing {
 		names = append(names, strings.ToUpper(v.String()))
 	}
-	err := fmt.Errorf("this configuration needs %s, which the agent dropped at its start: restart it", strings.Join(names, " and "))
-	if d.missingOuter != "" && slices.Contains(missing, cap.SYS_ADMIN) {
-		return fmt.Errorf("%s does not exist, and could become a map of maps, so %w, or create the directory %[1]s and reload again", d.missingOuter, err)
-	}
-	return err
+	return fmt.Errorf("this configuration needs %s, which the agent dropped at its start: restart it", strings.Join(names, " and "))
 }

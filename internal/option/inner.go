@@ -26,6 +26,21 @@ func InnerFault(c MapConfig) error {
 	return fmt.Errorf("%s stands for all inner maps of a map of maps, and needs the option inner or into: %s", c.Target, InnerChoice)
 }
 
+// AsOuter returns the map that a pattern PIN/* stands for if PIN is a map of maps, with its profile applied.
+func AsOuter(pattern Parsed) (MapConfig, error) {
+	return WithProfile(MapAt(pattern, NameOf(pattern.Target), pattern.Target).MapConfig)
+}
+
+// IsDirectoryPattern reports whether c is a pattern that can only stand for the pins of a directory,
+// because none of its options allows a map of maps.
+func IsDirectoryPattern(c Parsed) bool {
+	if !IsPattern(c.MapConfig) {
+		return false
+	}
+	outer, err := AsOuter(c)
+	return err != nil || !HasInner(outer) || InnerFault(outer) != nil
+}
+
 // checkNamedOuter is InnerFault for an item as the user wrote it. Only its name tells PIN/* from a
 // pattern, so the name may be the mistake.
 func checkNamedOuter(m MapConfig) error {
