@@ -73,14 +73,21 @@ func TestBlocklistPage(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	dir := t.TempDir()
-	if _, err := agenttest.Build(t.Context(), dir, ""); err != nil {
+	program, err := agenttest.Build(t.Context(), t.TempDir(), "")
+	if err != nil {
 		t.Fatal(err)
 	}
-	script := lab + steps(t, feedURL.ReplaceAllLiteralString(string(page), "-o download file://"+dir+"/feed"))
-	shell := exec.Command("unshare", "--net", "--mount", "--pid", "--kill-child", "--mount-proc", "bash", "-c", script)
+	dir := t.TempDir()
+	script := path.Join(t.TempDir(), "page.sh")
+	text := lab + steps(t, feedURL.ReplaceAllLiteralString(string(page), "-o download file://"+dir+"/feed"))
+	if err := os.WriteFile(script, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
 	var out bytes.Buffer
-	shell.Env, shell.Stdout, shell.Stderr = []string{"LAB=" + dir, "PATH=" + dir + ":/usr/local/sbin:" + os.Getenv("PATH")}, &out, &out
+	shell := exec.Command("bash", script, program, dir)
+	shell.Dir = "../../.."
+	shell.Stdout = &out
+	shell.Stderr = &out
 	if err := need.Start(t, shell); err != nil {
 		t.Fatal(err)
 	}

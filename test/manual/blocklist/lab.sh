@@ -1,21 +1,10 @@
 # shellcheck shell=bash
 # The hosts of docs/blocklist.md, and what must hold after each section of the page. TestBlocklistPage appends the page's
-# steps, and runs the result in new network, mount and PID namespaces, so nothing outlives the test.
-set -eu
-[ $$ = 1 ] || { echo "run this script through TestBlocklistPage"; exit 2; }
-trap '[ $? = 0 ] || tail -n 30 "$LAB"/*/var/log/*.log' EXIT
-declare -A holder
-
-# on HOST COMMAND runs a command line on a host.
-on() { nsenter -t "${holder[$1]}" -n -m -u bash -ec "$2"; }
-
-eventually() {
-	local end=$((SECONDS + 120))
-	until "$@"; do
-		[ $SECONDS -lt $end ] || { echo "never true: $*"; exit 1; }
-		sleep .2
-	done
-}
+# steps, and runs the result in the repository's root. The arguments are the path of mapgossip and an empty directory.
+. examples/cluster/hosts.sh
+LAB=$2
+export PATH=/usr/local/sbin:$PATH
+trap '[ $? = 0 ] || tail -n 30 "$LAB"/*/var/log/*.log; end_processes' EXIT
 
 # step HOST COMMAND LINE... runs a command of the page, which must print these lines.
 step() {
@@ -33,7 +22,7 @@ systemctl() {
 	mapgossip)
 		mapgossip agent --config /etc/mapgossip/agent.yaml >/var/log/mapgossip.log 2>&1 &
 		echo $! >/run/mapgossip/pid
-		eventually test -S /run/mapgossip/http.sock ;;
+		await test -S /run/mapgossip/http.sock ;;
 	fail2ban) fail2ban-client start ;;
 	daemon-reload) ;;
 	xdp-filter)
@@ -44,32 +33,26 @@ systemctl() {
 	*) return 1 ;;
 	esac
 }
-export -f systemctl eventually
+export -f systemctl await
 
 # The clients live beside the switch.
-ip link add switch type bridge
-ip link set switch up
 for client in 5 7 8 21 22 23 99; do ip address add 203.0.113.$client/32 dev switch; done
 ip route add 192.0.2.0/24 dev switch
-key=$(mapgossip keygen)
+
+# Each host runs its own fail2ban, so it has its own /etc, /run and /var.
 for n in 1 2; do
 	host=lb-$n root=$LAB/lb-$n
-	mkdir -p "$root"/{run/{mapgossip,fail2ban},var/{log,backups,lib/fail2ban},usr/local/sbin,etc/{mapgossip,systemd/system}}
+	mkdir -p "$root"/{run/{mapgossip,fail2ban},var/{log,backups,lib/fail2ban},usr/local/sbin,etc/systemd/system}
 	ln -s /run "$root/var/run"
-	cp -a /etc/{fail2ban,alternatives,passwd,group,ld.so.cache} "$root/etc"
+	cp -a /run/bin "$root/run"
+	cp -a /etc/{mapgossip,fail2ban,alternatives,passwd,group,ld.so.cache} "$root/etc"
 	rm -f "$root"/etc/fail2ban/{*.local,jail.d/*,fail2ban.d/*}
 	printf '[sshd]\nenabled = true\nbackend = polling\nusedns = no\nignoreself = false\nbantime = 1h\nlogpath = /var/log/auth.log\n' >"$root/etc/fail2ban/jail.d/sshd.conf"
 	echo "127.0.0.1 localhost $host" >"$root/etc/hosts"
-	(umask 077; echo "$key" >"$root/etc/mapgossip/keyring")
 	echo started >"$root/var/log/auth.log"
-	unshare -n -m -u sh -c "touch $root/ready; exec sleep infinity" &
-	holder[$host]=$!
-	eventually test -e "$root/ready"
-	ip link add port$n type veth peer name eth0 netns "${holder[$host]}"
-	ip link set port$n master switch up
-	on $host "hostname $host; mount -t bpf bpf /sys/fs/bpf
-		for dir in usr/local/sbin etc run var; do mount -n --bind $root/\$dir /\$dir; done
-		ip link set lo up; ip link set eth0 up; ip address add 192.0.2.$n/24 dev eth0; ip route add 203.0.113.0/24 dev eth0"
+	add_host $n
+	on $host "for dir in usr/local/sbin etc run var; do mount -n --bind $root/\$dir /\$dir; done
+		ip route add 203.0.113.0/24 dev eth0"
 done
 printf '; a feed\r\n203.0.113.7 ; scanner\r\n203.0.113.8/32\r\n192.0.2.2\r\n198.51.100.7\r\n2001:db8::7\r\n' >"$LAB/feed"
 
@@ -80,7 +63,7 @@ drops() { lists "$@" && ! answers "$@"; }
 # both CHECK ADDRESS... waits until the check holds for each address on each host.
 both() {
 	local host address
-	for host in lb-1 lb-2; do for address in "${@:2}"; do eventually "$1" $host "$address"; done; done
+	for host in lb-1 lb-2; do for address in "${@:2}"; do await "$1" $host "$address"; done; done
 }
 
 # failed_logins HOST ADDRESS... logs what sshd would.
@@ -96,7 +79,7 @@ failed_logins() {
 # expired_beside_timers runs what the timers would, and checks that an address is gone.
 expired_beside_timers() { on lb-1 'blocklist-feed; blocklist-renew' >/dev/null && ! lists "$@"; }
 
-stop_agent() { on "$1" 'kill $(cat /run/mapgossip/pid)'; eventually on "$1" '! test -S /run/mapgossip/http.sock'; }
+stop_agent() { on "$1" 'kill $(cat /run/mapgossip/pid)'; await on "$1" '! test -S /run/mapgossip/http.sock'; }
 
 # bad_day TEXT: the feed has that text. The script must fail, and must still renew 203.0.113.7.
 bad_day() {
@@ -141,7 +124,7 @@ after() {
 		echo "a client fails to log in while the agent restarts"
 		stop_agent lb-2
 		failed_logins lb-2 203.0.113.23
-		eventually on lb-2 'grep -q "Ban 203.0.113.23" /var/log/fail2ban.log'
+		await on lb-2 'grep -q "Ban 203.0.113.23" /var/log/fail2ban.log'
 		step lb-2 'systemctl start mapgossip'
 		both drops 203.0.113.23
 		step lb-2 'fail2ban-client unban 203.0.113.23 && mapgossip delete filter_ipv4 203.0.113.23 --wait 30s'
