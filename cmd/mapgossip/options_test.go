@@ -103,6 +103,7 @@ func TestBadUsage(t *testing.T) {
 		{args: []string{"agent", "--map", "flows", "--node", "n"}, stderr: []string{`map "flows": want an absolute pin path, dev:INTERFACE/NAME, name:NAME or NAME=TARGET`}},
 		{args: with("--map", "b=id:2,colour=red"), stderr: []string{`map b: unknown option "colour": a comma separates options, which are fields=FIELD:KIND, types=FILE, direction=both|send|receive, events=all|update|delete, evict=local|delete, deletes=all|newest|none, apply=now|takeover, percpu=same|any|sum, key=KIND, loader=fresh|copies, convert=on|off, idle-timeout=DURATION, refresh=DURATION, expire=DURATION, timer=DURATION, keeps=MAP=KEY, free=LIST=PORT, only=CONDITION, into=TARGET, inner=same, group=NAME, profile=NAME, exclude=PATTERN and members=NODE`}},
 		{args: with("--map", "b=id:2,direction=up"), stderr: []string{`map b: direction "up": want both, send or receive`}},
+		{args: with("--map", "b=id:2,key=ip4"), stderr: []string{`map b: key "ip4": want ipv4, ipv4-host-order, ipv6, prefix, port, port-host-order, mac or text`}},
 		{args: with("--map", "b=id:2,expire=5"), stderr: []string{`map b: expire "5": want a duration above zero with its unit, such as 20s or 5m; leave it out to turn it off`}},
 		{args: with("--map", "a=id:2"), stderr: []string{"map a is configured twice: each map needs a NAME of its own"}},
 		{args: with("--map", "b=id:1"), stderr: []string{"maps a and b are one and the same target id:1: replicate it under one name"}},

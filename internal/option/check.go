@@ -195,9 +195,9 @@ func checkChoice(value string, o Option) error {
 	if o.Name == "inner" && value != InnerSame {
 		return fmt.Errorf("inner %q: %s", value, InnerChoice)
 	}
-	if choices := strings.Split(o.Value, "|"); value != "" && len(choices) > 1 && !slices.Contains(choices, value) {
-		last := len(choices) - 1
-		return fmt.Errorf("%s %q: want %s or %s", o.Name, value, strings.Join(choices[:last], ", "), choices[last])
+	if value != "" && len(o.Choices) > 1 && !slices.Contains(o.Choices, value) {
+		last := len(o.Choices) - 1
+		return fmt.Errorf("%s %q: want %s or %s", o.Name, value, strings.Join(o.Choices[:last], ", "), o.Choices[last])
 	}
 	return nil
 }
