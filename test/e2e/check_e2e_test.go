@@ -22,7 +22,7 @@ const (
 	checkMember  = `member +n of cluster mapgossip, encrypted by 1 key` + "\n" + `keyring +` + stage.Keyring
 	checkBind    = `bind +0\.0\.0\.0:7946: TCP and UDP are free` + "\n" + `address +10\.77\.0\.[0-9]+:7946 \(the only address\)` + "\n" + checkState
 	checkNoBind  = `bind +0\.0\.0\.0:7946: not tried, because an earlier step failed` + "\n" + checkState
-	checkState   = `state +/tmp/checked: can be used`
+	checkState   = `state +/tmp/checked: can be used` + "\n" + `join +no seed: .*`
 	checkHTTP    = `http +127\.0\.0\.1:7947: free`
 	checkMetrics = `metrics +off`
 	checkReady   = `result +ready to run, with %s above; nothing was sent, nothing was changed`
