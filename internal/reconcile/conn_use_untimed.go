@@ -131,13 +131,15 @@ func (u *Uses) revivesUntimed(slot crdt.Slot, key *unsettledKey, kernel Content,
 	}
 	seen := u.keys.seen(slot)
 	local, counts := u.changes(slot, kernel.Value, nil)
-	switch mayBeExpiry := u.options.Expire > 0 && !key.endedByProgram; {
+	mayBeExpiry := u.options.Expire > 0 && !key.endedByProgram
+	mayBeAgents := seen == 0 || (u.options.OneHost && !seen.isExact())
+	switch {
 	case mayBeExpiry:
 		return local || counts || u.idle(slot, at) < u.options.Expire
-	case seen == 0: // Any counters and initial bytes may have come from other hosts.
+	case mayBeAgents:
+		// Any counters and initial bytes may have come from other hosts. For example, a cleanup has
+		// deleted this host's copy, and a refresh has inserted it anew.
 		local, _ = u.changes(slot, kernel.Value, kernel.Value)
-		return local
-	case u.options.OneHost && !seen.isExact():
 		return local
 	default:
 		return local || counts
