@@ -2,12 +2,16 @@ package node_test
 
 import (
 	"errors"
+	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 	"github.com/mapgossip/mapgossip/test/overdue"
 )
@@ -71,6 +75,59 @@ func TestSlowLoop(t *testing.T) {
 		kernel.writing.Store(0)
 		r.Converge(t, time.Minute)
 	})
+}
+
+// slowOpens is a kernel on which opening a map takes a second while the host is overloaded.
+type slowOpens struct {
+	mapwatch.Kernel
+	overloaded atomic.Bool
+}
+
+func (k *slowOpens) Open(target string) (mapwatch.Map, error) {
+	m, err := k.Kernel.Open(target)
+	if err == nil && k.overloaded.Load() {
+		time.Sleep(time.Second)
+	}
+	return m, err
+}
+
+// TestManySlowMaps checks that the watchdog tolerates an iteration that opens one map after another.
+func TestManySlowMaps(t *testing.T) {
+	need.Long(t)
+	var named []node.MapConfig
+	for i := range 45 {
+		name := fmt.Sprint("m", i)
+		named = append(named, node.MapConfig{Name: name, Target: nodetest.BalancerDir + name})
+	}
+	for story, configured := range map[string][]node.MapConfig{
+		"named":   named,
+		"pattern": {{Target: nodetest.BalancerDir + "*"}},
+		"reload":  {{Name: "flows", Target: nodetest.Pin}},
+	} {
+		t.Run(story, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				a := nodetest.New(t, 1, nodetest.LAN).PrepareHost(0)
+				a.Config.Maps = configured
+				kernel := &slowOpens{Kernel: a.Kernel}
+				a.Config.Kernel = kernel
+				a.Up()
+				kernel.overloaded.Store(true)
+				for _, step := range []string{"appeared", "been replaced"} {
+					for _, m := range named {
+						a.Kernel.AddMap(mapwatch.Shape{Target: m.Target})
+					}
+					if story == "reload" {
+						a.Reconfigure(t, func(c *node.Config) { c.Maps = named })
+					}
+					nodetest.Pass(5 * time.Minute)
+					if bound := strings.Count(nodetest.MapNames(t, a.Member), "true"); bound != len(named) {
+						t.Fatalf("%d of %d maps are bound after they have %s", bound, len(named), step)
+					}
+				}
+				kernel.overloaded.Store(false)
+			})
+		})
+	}
 }
 
 // TestStopWhileStuck checks that Run returns 9 s after the end of its context, whatever is blocked.

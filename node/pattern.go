@@ -389,6 +389,7 @@ func (x *expansion) examine(c option.Parsed) (mapwatch.Shape, error) {
 	if err := option.ValidName("map name", c.Name, option.MaxNameBytes); err != nil {
 		return mapwatch.Shape{}, fmt.Errorf("%w, or give it a --map NAME=%s of its own", err, c.Target)
 	}
+	x.mt.maps.loop.Step()
 	m, err := x.mt.opener.OpenUntranslated(c)
 	if err != nil {
 		return mapwatch.Shape{}, err

@@ -187,6 +187,7 @@ func (bd *binder) checkTargets(maps option.Set) (kept map[uint32]string, err err
 		}
 	}
 	for _, c := range changed {
+		bd.loop.Step()
 		m, err := bd.opener.Open(c)
 		if err == nil {
 			_, err = lifetime.Compile(c, m)
@@ -211,6 +212,7 @@ func (bd *binder) setTargets(ctx context.Context, targets option.Set) {
 	bd.maps.targets = targets
 	bd.cluster.SetGroups(targets.Groups())
 	for _, b := range bd.maps.all {
+		bd.loop.Step()
 		if b.Stage == feature.Leaving {
 			continue
 		}
