@@ -20,7 +20,7 @@ import (
 func (r *run) beforeChange() {
 	p := place{a, true}
 	if !r.want[a].present {
-		r.sum = 0 // It has expired, or the insert resets it.
+		r.sum = r.sumAfterInsert(p)
 		r.writeNew(p, r.now())
 		r.await("an insert", r.judge)
 	}
@@ -29,6 +29,18 @@ func (r *run) beforeChange() {
 		r.use(p, r.now())
 	}
 	r.setState(p)
+}
+
+// sumAfterInsert returns what is left of an absent element's counter once a program has inserted the
+// element. A per-CPU array keeps the counts on the other CPUs, on any of which the agent may have added.
+func (r *run) sumAfterInsert(p place) uint64 {
+	if r.percpu != "sum" || !r.isArray() {
+		return 0
+	}
+	values, err := r.read(p.host)
+	r.must(err)
+	values[r.slot(p)] = nil
+	return r.total(values)
 }
 
 // changeStruct gives each host an empty map with the grown struct.

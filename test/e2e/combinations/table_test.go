@@ -338,18 +338,23 @@ func (r *run) fail(err error) {
 // await waits until check passes. A control gives up soon after the other cells are done.
 func (r *run) await(step string, check func() error) {
 	const interval, controlTries = 200 * time.Millisecond, 15
+	const mostErrors = 4
 	r.step = step
 	late := 0
+	var seen []string // An entry can expire during the wait, so the last error alone can mislead.
 	for deadline := time.Now().Add(*patience); ; time.Sleep(interval) {
 		err := check()
 		if err == nil {
 			return
 		}
+		if !slices.Contains(seen, err.Error()) && len(seen) < mostErrors {
+			seen = append(seen, err.Error())
+		}
 		if r.chapter.Err() != nil {
 			late++
 		}
 		if late > controlTries || time.Now().After(deadline) {
-			r.fail(err)
+			r.fail(fmt.Errorf("%w; the first errors were %q", err, seen))
 		}
 	}
 }
