@@ -123,10 +123,15 @@ func guestTests(folder string) ([]string, error) {
 	return tests, nil
 }
 
+// needsNewerKernel matches the reason with which need.Kernel skips a test. The newer kernels run that test.
+var needsNewerKernel = regexp.MustCompile(`: needs Linux \d+\.\d+: this is `)
+
 // verify returns an error unless the output of -test.v shows that the run has tested what it was
 // meant to.
 func (r testRun) verify(output string) error {
-	if strings.Contains(output, "--- SKIP") {
+	skipped := strings.Count(output, "--- SKIP")
+	excused := len(needsNewerKernel.FindAllString(output, -1))
+	if skipped > excused {
 		return fmt.Errorf("a test of %s was skipped", r.pkg)
 	}
 	for _, name := range r.must {

@@ -42,6 +42,8 @@ func TestSuitesHaveEveryTest(t *testing.T) {
 // A test binary ends with 0 if its pattern matches nothing.
 func TestVerify(t *testing.T) {
 	const plain, sampled, subtest = "--- PASS: TestA (1s)\n", "--- PASS: TestKernelEcho (1s)\n", "    --- PASS: TestKernelEcho/fexit (1s)\n"
+	const tooOld = "    a_test.go:7: needs Linux 6.7: this is 5.10.0\n"
+	const skip = "    --- SKIP: TestA/b (0s)\n"
 	r := sample("node", []string{"TestA", "TestKernelEcho"})
 	for output, good := range map[string]bool{
 		plain + sampled + subtest: true,
@@ -49,6 +51,9 @@ func TestVerify(t *testing.T) {
 		sampled + subtest:         false,
 		plain + sampled:           false,
 		plain + sampled + subtest + "--- SKIP: TestA/b (0s)\n": false,
+
+		plain + sampled + subtest + tooOld + skip:        true,
+		plain + sampled + subtest + tooOld + skip + skip: false,
 	} {
 		if err := r.verify(output); (err == nil) != good {
 			t.Errorf("%q: %v", output, err)
