@@ -15,7 +15,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
-	"strings"
 	"syscall"
 	"time"
 
@@ -64,11 +63,12 @@ General {
 }
 `
 
-// tracking is two network namespaces whose kernels track connections: this one and that of the
-// process other. A conntrackd in each keeps them the same.
+// tracking is two network namespaces whose kernels track connections: this process's own and
+// another one. A conntrackd in each keeps them the same.
 type tracking struct {
 	folder  string
-	other   *exec.Cmd
+	own     namespace
+	other   namespace
 	daemons []*exec.Cmd
 	packets *net.UDPConn
 	sent    uint32
@@ -97,30 +97,20 @@ func startTracking() (t *tracking, err error) {
 	if err != nil {
 		return t, err
 	}
-	t.other = exec.Command("sleep", "infinity")
-	t.other.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWNET, Pdeathsig: unix.SIGKILL}
-	if err := t.other.Start(); err != nil {
+	if t.own.handle, err = netns.Get(); err != nil {
 		return t, err
 	}
-	pid := strconv.Itoa(t.other.Process.Pid)
-	there := "nsenter -t " + pid + " -n "
-	for _, command := range []string{
-		"ip link add here type veth peer name there netns " + pid,
-		"ip address add 10.99.0.1/24 dev here", "ip link set here up",
-		there + "ip address add 10.99.0.2/24 dev there", there + "ip link set there up",
-		"ip route add 100.64.0.0/10 via 10.99.0.2", // new flows go there, where nobody answers
-		there + "sh -c { echo 1 >/proc/sys/net/netfilter/nf_conntrack_timestamp; }",
-		"nft add table inet bench",
-		"nft add chain inet bench output {type filter hook output priority 0;}",
-		"nft add rule inet bench output ct state new accept",
-	} {
-		argv := strings.Fields(command)
-		if at := strings.Index(command, "{"); at >= 0 {
-			argv = append(strings.Fields(command[:at]), command[at:])
-		}
-		if out, err := exec.Command(argv[0], argv[1:]...).CombinedOutput(); err != nil {
-			return t, fmt.Errorf("%s: %w: %s", command, err, out)
-		}
+	if t.other, err = newNamespace(); err != nil {
+		return t, err
+	}
+	err = errors.Join(
+		t.own.connect("here", t.other, "there", "10.99.0"),
+		t.own.ip("route add 100.64.0.0/10 via 10.99.0.2"), // New flows go there, where nobody answers.
+		t.own.nft("table inet bench {\nchain output {\ntype filter hook output priority 0\nct state new accept\n}\n}"),
+		t.other.sysctl("netfilter/nf_conntrack_timestamp", "1"),
+	)
+	if err != nil {
+		return t, err
 	}
 	// Flows are counted, so none may end.
 	if err := os.WriteFile(udpTimeout, []byte("3600"), 0); err != nil {
@@ -133,25 +123,17 @@ func startTracking() (t *tracking, err error) {
 			return t, err
 		}
 		argv := append(slices.Clip(daemon), "-C", config)
-		if i == 1 {
-			argv = append(strings.Fields(there), argv...)
-		}
 		c := exec.Command(argv[0], argv[1:]...)
 		c.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: unix.SIGKILL}
-		if err := c.Start(); err != nil {
+		if err := []namespace{t.own, t.other}[i].do(c.Start); err != nil {
 			return t, err
 		}
 		t.daemons = append(t.daemons, c)
 	}
-	if t.counts, err = os.Open("/proc/" + pid + "/net/stat/nf_conntrack"); err != nil {
+	if t.counts, err = os.Open(fmt.Sprintf("/proc/%d/net/stat/nf_conntrack", t.daemons[1].Process.Pid)); err != nil {
 		return t, err
 	}
-	namespace, err := netns.GetFromPid(t.other.Process.Pid)
-	if err != nil {
-		return t, err
-	}
-	defer namespace.Close()
-	if t.flows, err = netlink.NewHandleAt(namespace, unix.NETLINK_NETFILTER); err != nil {
+	if t.flows, err = netlink.NewHandleAt(t.other.handle, unix.NETLINK_NETFILTER); err != nil {
 		return t, err
 	}
 	if t.packets, err = net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(10, 99, 0, 1)}); err != nil {
@@ -234,10 +216,13 @@ func (t *tracking) cpu() (time.Duration, error) { return cpuOf(t.carrier().pids.
 func (t *tracking) close() {
 	// The next one can begin at once: the end of the other namespace would remove the link later.
 	_ = exec.Command("ip", "link", "delete", "here").Run()
-	for _, c := range append(t.daemons, t.other) {
-		if c != nil && c.Process != nil {
-			_ = c.Process.Kill()
-			_ = c.Wait() // it was killed
+	for _, c := range t.daemons {
+		_ = c.Process.Kill()
+		_ = c.Wait() // it was killed
+	}
+	for _, n := range []namespace{t.own, t.other} {
+		if n.handle > 0 {
+			_ = n.handle.Close()
 		}
 	}
 	if t.packets != nil {
