@@ -81,8 +81,10 @@ soak-programs:
 soak-scale:
 	$(ROOTTEST) -v -tags e2e ./test/e2e/scale
 
+# It takes about 90 minutes of CPU time, and more memory without the limit.
+soak-thousand: TIMEOUT := 4h
 soak-thousand:
-	$(GOTEST) -v -tags e2e -parallel 1 -run '^(TestCostAmongThousandMembers|TestUpkeepAmongThousandWriters)$$' ./gossip
+	GOMEMLIMIT=14GiB $(GOTEST) -v -tags e2e -parallel 1 -run '^(TestCostAmongThousandMembers|TestUpkeepAmongThousandWriters)$$' ./gossip
 
 soak-five-thousand:
 	$(ROOTTEST) -v -tags e2e -run '^TestAgentAmongFiveThousand$$' ./gossip
