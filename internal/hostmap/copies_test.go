@@ -33,7 +33,7 @@ func newInnerMaps(t *testing.T, mapType string) *innerMaps {
 	}
 	kernel.SetInner(pin, m.inner[:]...)
 	var err error
-	if m.kernel, err = (&Opener{Kernel: kernel}).Open(option.Parse(option.MapConfig{Name: "flows", Target: pin + "/*"})); err != nil {
+	if m.kernel, err = (&Opener{Kernel: kernel}).Open(option.Parse(option.MapConfig{Name: "flows", Target: pin + "/*", MapOptions: option.MapOptions{Inner: option.InnerSame}})); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { m.kernel.Close() })

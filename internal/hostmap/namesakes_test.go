@@ -21,7 +21,7 @@ func TestOuterMapStaysWithItsLoader(t *testing.T) {
 	}
 	load("/first")
 	o := &Opener{Kernel: kernel}
-	c := option.Parse(option.MapConfig{Name: "flows", Target: "name:flows/*"})
+	c := option.Parse(option.MapConfig{Name: "flows", Target: "name:flows/*", MapOptions: option.MapOptions{Inner: option.InnerSame}})
 	old, err := o.Open(c)
 	if err != nil {
 		t.Fatal(err)
