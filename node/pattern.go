@@ -237,7 +237,7 @@ func (x *expansion) mapAt(pin string, c option.Parsed, known profile.Profile) (o
 		return m, fmt.Errorf("the name %s is taken by %s: give one of them a --map NAME=TARGET of its own", m.Name, other)
 	}
 	if option.IsInner(pin) && option.IsDirectoryPattern(c) {
-		// The agent has not kept the capability to examine inner maps. The binder reports the missing option.
+		// Examining the inner maps needs CAP_SYS_ADMIN, whose error would hide the missing option inner.
 		outer, err := option.AsOuter(c)
 		return option.Parse(outer), err
 	}

@@ -81,7 +81,7 @@ soak-programs:
 soak-scale:
 	$(ROOTTEST) -v -tags e2e ./test/e2e/scale
 
-# It takes about 90 minutes of CPU time, and more memory without the limit.
+# The part takes about two hours of CPU time. GOMEMLIMIT keeps its memory near 14 GiB.
 soak-thousand: TIMEOUT := 4h
 soak-thousand:
 	GOMEMLIMIT=14GiB $(GOTEST) -v -tags e2e -parallel 1 -run '^(TestCostAmongThousandMembers|TestUpkeepAmongThousandWriters)$$' ./gossip

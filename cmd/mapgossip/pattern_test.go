@@ -116,7 +116,7 @@ func TestReloadAddsLaterDirectory(t *testing.T) {
 	a.wantStatus(t, "has the later map", func(s status.Status) bool { return s.Ready && len(s.Maps) == 2 && s.Maps[1].Error == "" })
 }
 
-// If PIN/* turns out to be a map of maps, the agent names the missing option, and not the capability that it has dropped.
+// If PIN/* turns out to be a map of maps, the agent names the missing option, not a capability.
 func TestLateOuterMapNamesTheOption(t *testing.T) {
 	need.Long(t)
 	t.Parallel()
