@@ -93,6 +93,22 @@ func (au *auditor) findings() status.Findings {
 	return nil
 }
 
+// untilStop is a kernel that opens no map once the event loop has ended. A stop waits for a running
+// audit, which would otherwise go on to open each map that the programs use.
+type untilStop struct {
+	mapwatch.Kernel
+	loop *loop.Loop
+}
+
+func (k untilStop) Open(target string) (mapwatch.Map, error) {
+	select {
+	case <-k.loop.Done():
+		return nil, loop.ErrStopped
+	default:
+		return k.Kernel.Open(target)
+	}
+}
+
 // setup returns the input of an audit. It runs on the event loop, or before Run.
 func (au *auditor) setup() audit.Setup {
 	s := audit.Setup{Kernel: au.kernel, Log: au.log, Configs: slices.Clone(au.maps.targets), Local: au.maps.local, Constants: au.constants, Configured: au.maps.configured, NewView: au.sampling.newView}

@@ -92,6 +92,7 @@ func (k *slowOpens) Open(target string) (mapwatch.Map, error) {
 }
 
 // TestManySlowMaps checks that the watchdog tolerates an iteration that opens one map after another.
+// The host is still overloaded when the test stops the agent, which then has an audit running.
 func TestManySlowMaps(t *testing.T) {
 	need.Long(t)
 	var named []node.MapConfig
@@ -124,7 +125,6 @@ func TestManySlowMaps(t *testing.T) {
 						t.Fatalf("%d of %d maps are bound after they have %s", bound, len(named), step)
 					}
 				}
-				kernel.overloaded.Store(false)
 			})
 		})
 	}
