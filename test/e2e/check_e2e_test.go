@@ -111,12 +111,13 @@ func (c checkCase) run(t *testing.T, h *lab.Host) {
 	t.Cleanup(func() { // the case may have removed it
 		_, _ = h.Do(context.Background(), "rm", "-f", checkPin)
 	})
-	lines, top, ready := c.first, checkMapLine+"\n"+checkNoList, fmt.Sprintf(checkReady, "1 warning")
+	lines, noList := c.first, checkNoList
 	if c.caps != "all" {
-		top, ready = top+"this process lacks CAP_.*\n"+checkNoCode, fmt.Sprintf(checkReady, "2 warnings")
+		noList += "this process lacks CAP_.*"
 	}
-	if c.why != "" {
-		lines = []string{top, `capture +scan, because ` + c.brief + ` \(details: --capture fexit\)`, checkMember, checkBind, checkHTTP, checkMetrics, ready}
+	if c.why != "" { // Whatever prevents hooks here also prevents reading the programs.
+		scan := `capture +scan, because ` + c.brief + ` \(details: --capture fexit\)`
+		lines = []string{checkMapLine, noList, checkNoCode, scan, checkMember, checkBind, checkHTTP, checkMetrics, fmt.Sprintf(checkReady, "2 warnings")}
 	}
 	c.says(t, h, "", 0, lines, "")
 	if c.why == "" {
