@@ -35,7 +35,7 @@ func suiteOf(folder string) (suite, error) {
 	today := []string{""}
 	switch folder {
 	case "cmd/mapgossip":
-		return suite{tools: "systemd-analyze"}, nil
+		return suite{tools: "bash systemd-analyze"}, nil
 	case "test/e2e/combinations", "test/e2e/everyday", "test/e2e/nat":
 		return suite{agents: today}, nil
 	case "test/upgrade":
