@@ -375,3 +375,37 @@ func TestCountsOfHoldAddToZero(t *testing.T) {
 		wantColumn(t, "hits", map[int]uint64{1: 8}, a, b)
 	})
 }
+
+// slowCapture is a kernel that takes long to capture a map that has replaced another one.
+type slowCapture struct{ mapwatch.Kernel }
+
+func (k slowCapture) Watch(maps []mapwatch.Map, options mapwatch.Options) (mapwatch.Watch, error) {
+	time.Sleep(3 * time.Second) // The time is virtual.
+	w, err := k.Kernel.Watch(maps, options)
+	return fixedWatch{w}, err
+}
+
+type fixedWatch struct{ mapwatch.Watch }
+
+func (fixedWatch) Replace(int, mapwatch.Map) error { return errors.ErrUnsupported }
+
+// The kernel map lacks the entries only because the agent has not written them yet.
+func TestRestartInHoldOfUnfilledMapDeletesNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := preparePair(t, byDefault)
+		a.Config.Kernel = slowCapture{a.Config.Kernel}
+		upAndSettle(a, b)
+		b.Write(t, 1, 10)
+		nodetest.Pass(5 * time.Second)
+		a.ReplaceMap(mapwatch.Shape{})
+		nodetest.Until(t, "the new map is open", func() bool { return a.MapStatus(t).ID == a.Map.Shape().ID })
+		a.Map.SetUses(storesClock)
+		nodetest.Pass(time.Minute)
+		a.WantContent(t, map[int]int{})
+		a.Down(false)
+		a.Config.Maps[0].Fields = "value: same"
+		upAndSettle(a)
+		a.WantContent(t, map[int]int{1: 10})
+		b.WantContent(t, map[int]int{1: 10})
+	})
+}
