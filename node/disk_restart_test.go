@@ -296,3 +296,20 @@ func TestCloseDuringRun(t *testing.T) {
 		})
 	}
 }
+
+// A host that has left gets another job, so what its maps lack afterwards says nothing about the cluster.
+func TestHostThatHasLeftDeletesNothing(t *testing.T) {
+	nodetest.WithHooksAndScans(t, func(t *testing.T, mode func(*node.Config)) {
+		a, b := preparePair(t, mode)
+		upAndSettle(a, b)
+		a.Write(t, 1, 10)
+		b.Write(t, 2, 20)
+		nodetest.Pass(10 * time.Second)
+		b.Retire()
+		b.Down(false)
+		b.RemoveKeys(t, 1, 3)
+		upAndSettle(b)
+		a.WantContent(t, map[int]int{1: 10, 2: 20})
+		b.WantContent(t, map[int]int{1: 10, 2: 20})
+	})
+}
