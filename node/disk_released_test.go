@@ -159,7 +159,7 @@ func parseDump(t *testing.T, text string) (dump []node.Entry) {
 func releasedNames(t *testing.T) (names []string) {
 	t.Helper()
 	dirs, err := os.ReadDir(releasedStates)
-	if err != nil || len(dirs) < 18 {
+	if err != nil || len(dirs) < 20 {
 		t.Fatalf("%d directories in %s (%v)", len(dirs), releasedStates, err)
 	}
 	for _, dir := range dirs {
@@ -251,7 +251,7 @@ func differences(got, want map[string]string) (all []string) {
 func TestReleasedRolesAndPorts(t *testing.T) {
 	for name, inUse := range map[string]int{"7e80a18-killed": 2, "7e80a18-stopped": 3, "54675af-killed": 2, "54675af-stopped": 3,
 		"8827b2b-killed": 2, "8827b2b-stopped": 3, "77fac33-killed": 2, "77fac33-stopped": 3, "f440f12-killed": 2, "f440f12-stopped": 3,
-		"fb2b8d9-killed": 2, "fb2b8d9-stopped": 3} {
+		"fb2b8d9-killed": 2, "fb2b8d9-stopped": 3, "66d9c61-killed": 2, "66d9c61-stopped": 3} {
 		t.Run(name, func(t *testing.T) {
 			var ports *fake.Map
 			var want [][]byte
@@ -305,7 +305,7 @@ func TestReleasedRolesAndPorts(t *testing.T) {
 func TestReleasedCounts(t *testing.T) {
 	for name, stored := range map[string]uint64{"7e80a18-killed": 11, "7e80a18-stopped": 16, "54675af-killed": 11, "54675af-stopped": 16,
 		"8827b2b-killed": 11, "8827b2b-stopped": 16, "77fac33-killed": 11, "77fac33-stopped": 16, "f440f12-killed": 11, "f440f12-stopped": 16,
-		"fb2b8d9-killed": 11, "fb2b8d9-stopped": 16} {
+		"fb2b8d9-killed": 11, "fb2b8d9-stopped": 16, "66d9c61-killed": 11, "66d9c61-stopped": 16} {
 		t.Run(name, func(t *testing.T) {
 			openReleased(t, name, releasedDump(t, name), nil, func(t *testing.T, n *nodetest.Member, kernel map[string]*fake.Map, log string) {
 				const more = 4
@@ -339,6 +339,8 @@ func TestReleasedResets(t *testing.T) {
 		"f440f12-stopped": {byProgram: 2 + 5 + 3 + 2, byOperator: 4 + 1},
 		"fb2b8d9-killed":  {byProgram: 2 + 5 + 3, byOperator: 20 + 3},
 		"fb2b8d9-stopped": {byProgram: 2 + 5 + 3 + 2, byOperator: 4 + 1},
+		"66d9c61-killed":  {byProgram: 2 + 5 + 3, byOperator: 20 + 3},
+		"66d9c61-stopped": {byProgram: 2 + 5 + 3 + 2, byOperator: 4 + 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			openReleased(t, name, releasedDump(t, name), nil, func(t *testing.T, n *nodetest.Member, kernel map[string]*fake.Map, log string) {
@@ -402,7 +404,8 @@ func wantCountsOn(t *testing.T, n *nodetest.Member, mapName string, m *fake.Map,
 // there looks like an eviction, so the sum returns.
 func TestReleasedLRUCounts(t *testing.T) {
 	const key = "\x10\x01\x00\x00"
-	for name, stored := range map[string]uint64{"fb2b8d9-killed": 40 + 4, "fb2b8d9-stopped": 40 + 4 + 2} {
+	for name, stored := range map[string]uint64{"fb2b8d9-killed": 40 + 4, "fb2b8d9-stopped": 40 + 4 + 2,
+		"66d9c61-killed": 40 + 4, "66d9c61-stopped": 40 + 4 + 2} {
 		t.Run(name, func(t *testing.T) {
 			openReleased(t, name, releasedDump(t, name), nil, func(t *testing.T, n *nodetest.Member, kernel map[string]*fake.Map, _ string) {
 				recent := kernel["recent"]
@@ -422,7 +425,8 @@ func TestReleasedLRUCounts(t *testing.T) {
 // release was killed in the middle of a roll-out, or stopped after it.
 func TestReleasedConversion(t *testing.T) {
 	const key = "\x01\x00\x00\x00"
-	for name, hits := range map[string]uint64{"fb2b8d9-killed": 50 + 5, "fb2b8d9-stopped": 50 + 5 + 1} {
+	for name, hits := range map[string]uint64{"fb2b8d9-killed": 50 + 5, "fb2b8d9-stopped": 50 + 5 + 1,
+		"66d9c61-killed": 50 + 5, "66d9c61-stopped": 50 + 5 + 1} {
 		t.Run(name, func(t *testing.T) {
 			dump := releasedDump(t, name)
 			converted := entriesOfMap(dump, "tenants")
@@ -456,7 +460,7 @@ func TestReleasedFormerMap(t *testing.T) {
 	const counted, plain, deleted = "\x10\x01\x00\x00", "\x10\x02\x00\x00", "\x10\x03\x00\x00"
 	returning := node.MapConfig{Name: "retired", Target: "/sys/fs/bpf/retired", MapOptions: node.MapOptions{Fields: "value[0:8]: count up"}}
 	putBack := func(c *node.Config) { c.Maps = append(c.Maps, returning) }
-	for _, name := range []string{"fb2b8d9-killed", "fb2b8d9-stopped"} {
+	for _, name := range []string{"fb2b8d9-killed", "fb2b8d9-stopped", "66d9c61-killed", "66d9c61-stopped"} {
 		for _, by := range []string{"start", "reload"} {
 			t.Run(name+"/"+by, func(t *testing.T) {
 				var retired *fake.Map

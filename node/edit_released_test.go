@@ -141,7 +141,7 @@ func TestLoadReleasedDumpsAsBytes(t *testing.T) {
 // TestLoadReleasedFormats checks that the outputs of "dump -o typed" and "dump -o list" of a release restore their maps.
 func TestLoadReleasedFormats(t *testing.T) {
 	const listed = "0100000000000001" // A list has no values.
-	for _, name := range []string{"fb2b8d9-killed", "fb2b8d9-stopped"} {
+	for _, name := range []string{"fb2b8d9-killed", "fb2b8d9-stopped", "66d9c61-killed", "66d9c61-stopped"} {
 		t.Run(name, func(t *testing.T) {
 			dump := releasedDump(t, name)
 			want := entriesOfMap(dump, "allowed")
@@ -204,7 +204,7 @@ func TestLoadReleasedTypes(t *testing.T) {
 			{Map: "globals", Key: "00000000", Value: "03000000" + "ff000000"}}},
 	}
 	files, err := filepath.Glob("testdata/dumps/*.ndjson")
-	if err != nil || len(files) < 8 {
+	if err != nil || len(files) < 9 {
 		t.Fatalf("%d dumps (%v)", len(files), err)
 	}
 	for _, file := range files {
