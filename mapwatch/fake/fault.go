@@ -31,6 +31,7 @@ type faults struct {
 	noInPlace error
 	stall     int
 	stallFor  time.Duration
+	scanDelay time.Duration
 }
 
 // Stall stops the writer of each of the next n writes for d between the write
@@ -145,6 +146,14 @@ func (m *Map) FailApply(n int, err error) {
 	m.k.mu.Lock()
 	defer m.k.mu.Unlock()
 	m.faults.failApply, m.faults.applyErr = n, err
+}
+
+// DelayScans makes each later Scan wait for d before it reads the map, as if the map were large.
+// The end of the Scan's context ends the wait.
+func (m *Map) DelayScans(d time.Duration) {
+	m.k.mu.Lock()
+	defer m.k.mu.Unlock()
+	m.faults.scanDelay = d
 }
 
 // Freeze makes every later Apply fail with mapwatch.ErrFrozen. Programs can

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
@@ -165,7 +166,14 @@ const scanChunk = 64
 func (h *handle) Scan(ctx context.Context, fn func(keys, values []byte, n int) error) error {
 	h.k.mu.Lock()
 	keysLeft := h.m.keysLocked()
+	delay := h.m.faults.scanDelay
 	h.k.mu.Unlock()
+	if delay > 0 {
+		select {
+		case <-time.After(delay):
+		case <-ctx.Done():
+		}
+	}
 	for {
 		if err := ctx.Err(); err != nil {
 			return fmt.Errorf("scan map %s: %w", h.shape.Target, err)
