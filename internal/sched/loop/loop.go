@@ -21,6 +21,10 @@ const (
 
 // Loop is an event loop. Its methods are safe for concurrent use.
 type Loop struct {
+	// Observe may be set before Run, to measure iterations. Each iteration calls it first, and its
+	// result last.
+	Observe func() (ended func())
+
 	calls      chan func()
 	lock       chan struct{} // holds a token while Run is running and no iteration is in progress
 	done       chan struct{}
@@ -72,10 +76,15 @@ func (l *Loop) TryIterate(event func()) bool {
 func (l *Loop) iterate(event func()) {
 	l.Step()
 	l.visited = false
+	ended := func() {}
+	if l.Observe != nil {
+		ended = l.Observe()
+	}
 	event()
 	if !l.visited {
 		l.finish()
 	}
+	ended()
 	l.lock <- struct{}{}
 }
 
