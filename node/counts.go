@@ -23,10 +23,13 @@ import (
 //
 // Translated.Exchange writes these sums to the kernel map, and reads what this host's programs have
 // added. It runs in the iteration in which another member's counts arrive, and in the scan that
-// finds an element's counters changed (counts_scan.go).
+// finds an element's counters changed (counts_scan.go). A start, a join or a new kernel map needs an
+// exchange of every element. These form a backlog, which many iterations work off in steps.
 
-// exchangeLimit is the number of elements whose counters one call of Translated.Exchange handles.
-const exchangeLimit = 4096
+const (
+	exchangeLimit = 4096 // One call of Translated.Exchange handles this many elements.
+	backlogStep   = 1024 // One step exchanges this many elements of the backlog.
+)
 
 // counts holds the replicated counters of one map. A nil *counts stands for a map without counters, and may be queried.
 type counts struct {
@@ -37,6 +40,9 @@ type counts struct {
 	known  bool  // store has what others had counted when this member last ran, or when it joined
 	synced bool  // This member has been ready since store was known.
 	err    error // why the kernel map does not have all counts; nil: it has
+
+	// hasSteps is set while step has work that it can do at once.
+	hasSteps bool
 
 	// lacksNotes is set while the kernel has no note about any element, as before the first exchange
 	// of a new member. There is then no note to remove when the agent writes an element.
@@ -126,6 +132,14 @@ func (c *counts) detachedSince() int64 {
 	return c.detachedAt
 }
 
+// missingSums returns how many elements of the kernel map may still lack their sums.
+func (c *counts) missingSums() int {
+	if c == nil || c.of.Kernel == nil {
+		return 0
+	}
+	return c.sums.Backlog()
+}
+
 // countsFeature keeps the sums in the kernel maps.
 type countsFeature struct {
 	host     feature.Host
@@ -154,6 +168,7 @@ func (x *countsFeature) Subscribe(on *feature.Hooks) {
 	on.Flushed.Add(func(m *feature.Map) {
 		if c := x.maps.counts[m]; c != nil {
 			x.exchangeWithinBudget(c)
+			x.step(c)
 		}
 	})
 	on.Rebound.Add(func(m *feature.Map) {
@@ -194,16 +209,25 @@ func (x *countsFeature) exchangeWithinBudget(c *counts) {
 	}
 }
 
+// step exchanges a part of the backlog. Readiness waits for that, so the budget does not apply.
+func (x *countsFeature) step(c *counts) {
+	c.hasSteps = c.missingSums() > 0 && x.hasWholeSums(c)
+	if c.hasSteps {
+		c.sums.QueueBacklog(backlogStep)
+		x.exchange(c, c.recount)
+	}
+}
+
 // exchange adds the other hosts' counts to the kernel map, and publishes what this host's programs
 // have counted. It calls exchanged for each element that the kernel map has.
 func (x *countsFeature) exchange(c *counts, exchanged func(element []byte)) {
 	x.execute(c.store) // entries go to disk first
 	b, t := c.of, c.of.Translation()
-	if t == nil {
-		return
+	if t != nil {
+		c.known = c.known || x.host.Filled(c.store.Name)
 	}
-	c.known = c.known || x.host.Filled(c.store.Name)
-	if !x.hasWholeSums(c) {
+	if t == nil || !x.hasWholeSums(c) {
+		c.sums.MoveDueToBacklog()
 		return
 	}
 	how := x.counting(c)

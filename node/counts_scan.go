@@ -142,8 +142,13 @@ func (s *countScan) read(chunk scan.Chunk) {
 }
 
 // done implements feature.CountHooks.Done.
-func (s *countScan) done(read feature.CountsRead) {
+func (s *countScan) done(read feature.CountsRead) (finished bool) {
 	c := s.c
+	if s.judges && c.missingSums() > 0 && s.x.hasWholeSums(c) {
+		// A copy that had its first exchange after the end of the Provenance would count twice.
+		s.x.step(c)
+		return false
+	}
 	if s.seen != nil {
 		s.readZeros(read)
 	} else if s.how.LocalDeletes {
@@ -155,6 +160,7 @@ func (s *countScan) done(read feature.CountsRead) {
 	if s.judges {
 		c.sums.SetProvenance(nil)
 	}
+	return true
 }
 
 // touchDeleted queues the elements that programs have deleted on this host only. The exchange removes

@@ -43,6 +43,14 @@ func (k *timedKernel) Open(target string) (mapwatch.Map, error) {
 	return timedMap{m, k}, nil
 }
 
+func (k *timedKernel) Reopen(old mapwatch.Map) (mapwatch.Map, error) {
+	m, err := k.Kernel.Reopen(old.(timedMap).Map)
+	if err != nil {
+		return nil, err
+	}
+	return timedMap{m, k}, nil
+}
+
 func (k *timedKernel) Watch(maps []mapwatch.Map, o mapwatch.Options) (mapwatch.Watch, error) {
 	return k.Kernel.Watch([]mapwatch.Map{maps[0].(timedMap).Map}, o)
 }

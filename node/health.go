@@ -140,6 +140,7 @@ func (h *health) missing(b *binding) gossip.Missing {
 	o := b.survey.Obstacles(b.State)
 	m.Unresolved = o.Excused.Entries
 	m.Waiting += o.Blocked.Entries + b.State.Backlog.Refused() + b.State.Conns.Stale.Withheld()
+	m.Waiting += b.counts.missingSums()
 	// On standby, the entries beyond an LRU map's capacity count as missing, because a takeover
 	// would evict them.
 	if recent, excess := b.State.LRU.Cache.Missing(); b.State.Standby.On() {

@@ -91,7 +91,7 @@ func (g *reloadGrace) inProgress(name string) bool {
 		return wanted
 	case g.health.fault(b) != nil || b.targetMoved():
 		return false
-	case b.Stage != feature.Live || b.readinessWait() != "":
+	case b.Stage != feature.Live || b.readinessWait() != "" || b.counts.missingSums() > 0:
 		return true
 	}
 	return slices.ContainsFunc(b.storeNames(), func(store string) bool {

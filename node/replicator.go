@@ -74,7 +74,7 @@ type replicator struct {
 	scanTick time.Duration // between two checks whether a scan is due
 	slowHost bool          // Config.Host may take long to read the clocks
 
-	busy     []*binding   // busy has the maps that have keys to look up or entries to write again, see binding.needsIteration.
+	busy     []*binding   // busy has the maps that need further iterations, see isBusy.
 	settling *time.Ticker // settling runs while any map is busy.
 }
 
@@ -135,12 +135,15 @@ func (rp *replicator) finishIteration() {
 	rp.noteBusy()
 }
 
+// isBusy reports whether a map has work that must not wait for the next event.
+func isBusy(b *binding) bool { return b.needsIteration() || (b.counts != nil && b.counts.hasSteps) }
+
 // noteBusy updates rp.busy at the end of an iteration, and starts or stops rp.settling.
 func (rp *replicator) noteBusy() {
 	was := len(rp.busy) > 0
-	rp.busy = slices.DeleteFunc(rp.busy, func(b *binding) bool { return !b.needsIteration() })
+	rp.busy = slices.DeleteFunc(rp.busy, func(b *binding) bool { return !isBusy(b) })
 	for _, b := range rp.scope.visited() {
-		if b.needsIteration() && !slices.Contains(rp.busy, b) {
+		if isBusy(b) && !slices.Contains(rp.busy, b) {
 			rp.busy = append(rp.busy, b)
 		}
 	}

@@ -31,6 +31,7 @@ import (
 //
 //	count_reset.go       resets and deletes, which end all shares of an element
 //	count_exchange.go    how the sums reach the kernel map, and what its numbers mean
+//	count_backlog.go     exchanges that are spread over many iterations of the event loop
 //	count_provenance.go  numbers that a kernel map had before the agent counted in it
 //	count_seed.go        a counter that is declared beside others
 //	count_lru.go         sums in a map that evicts elements
@@ -63,6 +64,7 @@ type Counts struct {
 	fell     bool                // see Fell
 	due      []rowID             // the elements whose counters must be read and updated in the kernel map
 	retries  []mapwatch.TallyOp  // These operations resolve mismatches, and come before those of due.
+	backlog  backlog
 
 	sums elementTable[sumState] // The numbers are sum.totals.
 	// unsent has this host's totals while they are not published, because they may belong to a
@@ -95,6 +97,7 @@ type sumState struct {
 	live       int32      // how many of the element's entries are not tombstones
 	postponed  bool       // the kernel lacks counts of other hosts, see Counts.Postpones
 	due        bool       // the element is in Counts.due
+	backlogged bool       // the element is in Counts.backlog
 	read       bool       // the next exchange publishes what programs of this host have added
 }
 
@@ -117,16 +120,16 @@ func CountsShape(keyBytes, counters int) mapwatch.Shape {
 	return mapwatch.Shape{Type: "counts", KeyBytes: keyBytes + len(Author{}), ValueBytes: countBytes * counters}
 }
 
-// SetAuthor sets the Author that identifies this host's current kernel map. It queues all elements
-// (see Due), so that this kernel map gets their sums.
+// SetAuthor sets the Author that identifies this host's current kernel map. It adds all elements
+// to the Backlog, so that this kernel map gets their sums.
 func (c *Counts) SetAuthor(a Author) {
 	if c.author != (Author{}) && c.author != a {
 		c.Replaced()
 	}
 	c.author = a
 	c.readings.reset()
-	for row := range c.sums.all() {
-		c.queue(c.sumAt(row))
+	for row := range c.sums.between(1, c.sums.end) {
+		c.addToBacklog(row)
 	}
 }
 
@@ -238,7 +241,7 @@ func (c *Counts) prefetch(n int, key func(i int) []byte) {
 	})
 }
 
-// removeSum removes the state of an element, which must not be due.
+// removeSum removes the state of an element, which must not await an exchange.
 func (c *Counts) removeSum(element []byte) {
 	c.readings.remove(element)
 	c.sums.remove(element)
@@ -325,16 +328,16 @@ func (c *Counts) restore(e crdt.Entry) error {
 	}
 	_, won, err := c.merge(e)
 	if won {
-		c.Touch(elementOf(e.Key))
+		c.addToBacklog(c.sumOf(elementOf(e.Key)).row)
 	}
 	return err
 }
 
-// IsPostponed reports whether an element needs an exchange for Postpones. Its numbers do not show
-// that: programs may have added just as much as the kernel lacks.
+// IsPostponed reports whether an element needs an exchange for Postpones, or is in the Backlog. Its
+// numbers do not show that: programs may have added just as much as the kernel lacks.
 func (c *Counts) IsPostponed(element []byte) bool {
 	s, known := c.findSum(element)
-	return known && s.postponed
+	return known && (s.postponed || s.backlogged)
 }
 
 // Inherit takes over the entries of an earlier Counts. The entries keep their versions, so members
@@ -365,6 +368,7 @@ func (c *Counts) Inherit(earlier *crdt.Store, floor int64, columns []int) {
 		c.note(slot, won, false)
 		c.Touch(elementOf(e.Key))
 	}
+	c.MoveDueToBacklog()
 }
 
 // EndWithoutEntry drops the counts of the elements that have no live entry in elements, and have not

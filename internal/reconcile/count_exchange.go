@@ -143,6 +143,7 @@ func (c *Counts) Due(limit int, how *Counting) (ops []mapwatch.TallyOp) {
 	c.opNumbers = c.opNumbers[:0]
 	for ; n < len(c.due) && len(ops) < limit; n++ {
 		c.sumAt(c.due[n]).due = false
+		c.removeFromBacklog(c.due[n])
 		element := c.newKey(c.sums.key(c.due[n]))
 		if how.awaitsDelete(element) {
 			c.deferred.add(element)
@@ -258,7 +259,7 @@ func (c *Counts) Exchanged(op mapwatch.TallyOp, how *Counting, wall int64) (sent
 	if how.Evicts {
 		c.noteReading(&op, sent, how)
 	}
-	if s.live == 0 && !s.due && sent {
+	if s.live == 0 && !s.awaitsExchange() && sent {
 		c.removeSum(op.Key)
 	}
 	return sent

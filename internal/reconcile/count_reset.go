@@ -222,7 +222,7 @@ func (c *Counts) end(element []byte, sendOwn bool) {
 		}
 	}
 	c.unsent.remove(element)
-	if !s.due {
+	if !s.awaitsExchange() {
 		c.removeSum(element)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"hash/maphash"
 	"iter"
+	"math"
 )
 
 // elementTable is a hash table that holds a state of type T and some numbers for each element. A
@@ -25,6 +26,9 @@ type elementTable[T any] struct {
 
 // rowID names a row of an elementTable, from 1 up. 0 stands for no row.
 type rowID uint32
+
+// unusedRow is the elementCell.next of a row that was removed.
+const unusedRow rowID = math.MaxUint32
 
 // elementPage holds pageKeys rows.
 type elementPage[T any] struct {
@@ -147,6 +151,7 @@ func (t *elementTable[T]) remove(key []byte) {
 	t.free = append(t.free, id)
 	hash := t.hash(key)
 	next := t.cell(id).next
+	t.cell(id).next = unusedRow
 	switch before := t.first[hash]; {
 	case before != id:
 		for t.cell(before).next != id {
@@ -157,6 +162,18 @@ func (t *elementTable[T]) remove(key []byte) {
 		t.first[hash] = next
 	default:
 		delete(t.first, hash)
+	}
+}
+
+// between yields the rows from first to last in the order of their memory, which is many times faster
+// than all. The loop may remove the row that it has got.
+func (t *elementTable[T]) between(first, last rowID) iter.Seq[rowID] {
+	return func(yield func(rowID) bool) {
+		for id := first; id <= min(last, t.end); id++ {
+			if t.cell(id).next != unusedRow && !yield(id) {
+				return
+			}
+		}
 	}
 }
 

@@ -109,6 +109,7 @@ func TestCountsLeaveNoPointersToCollect(t *testing.T) {
 	}
 	// A loader replaces the kernel map, so that each element also has its last known sums.
 	c.SetAuthor(AuthorOf(3))
+	c.QueueBacklog(elements)
 	for c.HasDue() {
 		for _, op := range c.Due(16, &how) {
 			if !slices.Equal(op.Others, []uint64{7}) {

@@ -77,6 +77,7 @@ func (h *countingHost) save() (entries []crdt.Entry) {
 // if the agent were killed.
 func (h *countingHost) exchange(limit int, wall int64) []crdt.Entry {
 	h.save()
+	h.QueueBacklog(math.MaxInt)
 	for ops := h.Due(limit, &h.how); len(ops) > 0; ops = h.Due(0, &h.how) {
 		h.tally.Exchange(ops)
 		for _, op := range ops {

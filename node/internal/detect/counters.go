@@ -87,11 +87,18 @@ func (c *counting) end(ctx context.Context, all bool, gone []byte) error {
 	if c == nil {
 		return nil
 	}
-	_, err := c.call(ctx, func() {
-		c.Done(feature.CountsRead{All: all, Gone: gone, Took: c.turn.has})
-		c.r.m.turns.Ended(c.turn, c.r.work, c.work, c.r.sc.host.Now())
-	})
-	return err
+	for finished := false; !finished; {
+		_, err := c.call(ctx, func() {
+			finished = c.Done(feature.CountsRead{All: all, Gone: gone, Took: c.turn.has})
+			if finished {
+				c.r.m.turns.Ended(c.turn, c.r.work, c.work, c.r.sc.host.Now())
+			}
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // SpendOnExchanges counts work against the budget that was done for counters outside a scan. It

@@ -130,8 +130,9 @@ type CountHooks struct {
 	Whole bool
 	// Read gets elements whose counters may have changed, in host form.
 	Read func(c scan.Chunk)
-	// Done follows the last Read, unless the scan has failed.
-	Done func(CountsRead)
+	// Done follows the last Read, unless the scan has failed. It runs again in further iterations,
+	// with the same argument, until it has finished.
+	Done func(CountsRead) (finished bool)
 }
 
 // CountsRead says which elements CountHooks.Read has got during a scan.
