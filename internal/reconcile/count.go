@@ -109,7 +109,7 @@ func NewCounts(keyBytes, counters int, member string, clock *crdt.Clock, seed ma
 	c.unsent = newElementTable[struct{}](counters, seed)
 	c.readings = newElementTable[reading](counters, seed)
 	c.deferred = newElementTable[struct{}](0, seed)
-	c.provenance.lastKnown = newElementTable[generation](counters, seed)
+	c.provenance.changed = newElementTable[lastState](counters, seed)
 	c.Map = New(CountsShape(keyBytes, counters), Options{}, member, clock, seed)
 	c.Map.totals, c.Map.unbound, c.Map.List.fixed = c, true, true
 	return c
@@ -262,6 +262,7 @@ func (c *Counts) store(e crdt.Entry) (crdt.Slot, bool, error) {
 	if author.isSeed() {
 		c.seedAuthors = max(c.seedAuthors, int(author[len(author)-1])+1)
 	}
+	c.keepLastKnown(elementOf(e.Key))
 	s := c.sumOf(elementOf(e.Key))
 	addNumbers(s.totals, before, -1)
 	addNumbers(s.totals, e.Value, 1)

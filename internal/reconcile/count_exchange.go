@@ -288,7 +288,7 @@ func (c *Counts) resolve(op mapwatch.TallyOp, element *mapwatch.TallyMismatch, h
 			return false
 		}
 		c.noteGuess(op.Key, element.Found, how)
-		c.provenance.lastKnown.remove(op.Key)
+		c.forgetLastKnown(op.Key)
 	case element.Mark == markReleased && !how.Synced:
 		// A reset that this member has missed may have subtracted its share, which must then get
 		// the generation of that reset.

@@ -57,8 +57,17 @@ type provenance struct {
 	of        []Provenance // of has the Provenance of each counter. nil means FromKept for all.
 	newMap    bool         // The numbers are in a kernel map that a loader has just made.
 	stateless bool         // The store began empty, see SetProvenanceByNotes.
-	// lastKnown has the generation and the sums that each element had in the replaced kernel map.
-	lastKnown elementTable[generation]
+	// remembers says that Counts.lastKnown has what elements had in a replaced kernel map. A copy of
+	// all sums would stall the event loop, so changed has only the elements that have changed since, or
+	// that were judged.
+	remembers bool
+	changed   elementTable[lastState]
+}
+
+// lastState is what an element had in the replaced kernel map, besides its sums.
+type lastState struct {
+	generation generation
+	known      bool // The element had counts, and its numbers are not judged yet.
 }
 
 // Guesses counts the elements of a new kernel map whose numbers the agent has taken for copies,
@@ -102,16 +111,40 @@ func (c *Counts) mayBeReplaced(element []byte, how *Counting) bool {
 // the kernel map has had an exchange while Counting.Synced was set. Numbers in later elements then
 // count as new.
 func (c *Counts) SetProvenance(of []Provenance) {
-	c.provenance = provenance{of: of, lastKnown: c.provenance.lastKnown}
-	c.provenance.lastKnown.reset()
-	if !slices.Contains(of, FromReplaced) {
+	replaced := slices.Contains(of, FromReplaced)
+	c.provenance = provenance{of: of, newMap: replaced, remembers: replaced && c.Len() > 0, changed: c.provenance.changed}
+	c.provenance.changed.reset()
+}
+
+// lastKnown returns the generation and the sums that an element had in the replaced kernel map. The
+// sums are nil if it had none, or if its numbers are judged.
+func (c *Counts) lastKnown(element []byte) (generation, []uint64) {
+	last, sums := c.provenance.changed.get(element)
+	switch {
+	case last != nil && last.known:
+		return last.generation, sums
+	case last != nil || !c.provenance.remembers || c.Sum(element) == nil:
+		return 0, nil
+	}
+	return c.sumOf(element).generation, c.Sum(element)
+}
+
+// keepLastKnown must precede each change of an element's sums, so that lastKnown stays the same.
+func (c *Counts) keepLastKnown(element []byte) {
+	if !c.provenance.remembers {
 		return
 	}
-	c.provenance.newMap = true
-	for element := range c.Elements() {
-		g, sums := c.provenance.lastKnown.put(element)
-		*g = c.sumOf(element).generation
-		copy(sums, c.Sum(element))
+	g, sums := c.lastKnown(element)
+	last, kept := c.provenance.changed.put(element)
+	*last = lastState{generation: g, known: sums != nil}
+	copy(kept, sums)
+}
+
+// forgetLastKnown notes that the numbers of an element are judged.
+func (c *Counts) forgetLastKnown(element []byte) {
+	if c.provenance.remembers {
+		last, _ := c.provenance.changed.put(element)
+		last.known = false
 	}
 }
 
@@ -175,7 +208,7 @@ func (c *Counts) adopt(element []byte, mismatch *mapwatch.TallyMismatch, outdate
 	sums := c.newNumbers()
 	copy(sums, c.Sum(element))
 	last := c.newNumbers()
-	_, lastSums := c.provenance.lastKnown.get(element)
+	_, lastSums := c.lastKnown(element)
 	copy(last, lastSums)
 	raised = c.newNumbers()
 	for i, found := range mismatch.Found {
@@ -225,10 +258,7 @@ func (c *Counts) mayUndoFall(element []byte, counter int, how *Counting) bool {
 func (c *Counts) missedReset(element []byte, how *Counting) bool {
 	base, _ := c.entry(element, baseAuthor)
 	whileDetached := how.DetachedAt != 0 && base.Version.Time.Wall > how.DetachedAt
-	var last generation
-	if g, _ := c.provenance.lastKnown.get(element); g != nil {
-		last = *g
-	}
+	last, _ := c.lastKnown(element)
 	return whileDetached || c.sumOf(element).generation > last
 }
 
@@ -240,7 +270,7 @@ func (c *Counts) noteGuess(element []byte, found []uint64, how *Counting) {
 	if !mayBeNew || how.Loader != "" || !slices.ContainsFunc(found, isCounted) {
 		return
 	}
-	if c.Sum(element) == nil && c.provenance.lastKnown.find(element) == 0 {
+	if _, last := c.lastKnown(element); last == nil && c.Sum(element) == nil {
 		return
 	}
 	c.guesses.Elements++
