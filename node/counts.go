@@ -465,18 +465,12 @@ func (c *counts) Entryless() (copies []reconcile.Copy) {
 	return copies
 }
 
-// withoutEntry returns how many array elements have counts but no entry. It checks each element
-// that has counts.
-func (c *counts) withoutEntry() (n int) {
+// withoutEntry returns how many array elements have counts but no entry.
+func (c *counts) withoutEntry() int {
 	if c == nil || !c.of.Shape.IsArray() {
 		return 0
 	}
-	for element := range c.sums.Elements() {
-		if c.hasNoEntry(element) {
-			n++
-		}
-	}
-	return n
+	return c.sums.WithoutEntry(c.of.State.Store, c.of.Shape.MaxEntries)
 }
 
 // copyOf returns a synthetic entry for an array element that has only counts: their sum, with the version of the latest count.

@@ -425,6 +425,39 @@ func (c *Counts) Elements() iter.Seq[[]byte] {
 	}
 }
 
+// WithoutEntry returns how many elements of an array have counts, but no live entry in elements. The
+// array has that length on this host.
+//
+// A search for each element would wait for memory each time. So WithoutEntry reads both tables in the
+// order of their memory, and compares them by the indexes.
+func (c *Counts) WithoutEntry(elements *crdt.Store, length int) (n int) {
+	indexOf := func(key []byte) (index crdt.Slot, fits bool) {
+		index = crdt.Slot(binary.NativeEndian.Uint32(key))
+		return index, len(key) == 4 && uint64(index) < uint64(length)
+	}
+	var live slotSet
+	for slot := range elements.Slots() {
+		if e, known := elements.At(slot); known && !e.Deleted {
+			if index, fits := indexOf(e.Key); fits {
+				live.add(index)
+			}
+		}
+	}
+	for row := range c.sums.between(1, c.sums.end) {
+		element := c.sums.key(row)
+		index, fits := indexOf(element)
+		hasEntry := live.has(index)
+		if !fits {
+			e, known := elements.Get(element)
+			hasEntry = known && !e.Deleted
+		}
+		if !hasEntry && c.sums.cell(row).state.live > 0 {
+			n++
+		}
+	}
+	return n
+}
+
 // Latest returns the newest version among the entries that all authors have for an element.
 func (c *Counts) Latest(element []byte) (latest crdt.Version) {
 	for author := range c.authors {

@@ -229,3 +229,25 @@ func (h *countingHost) checkSums(t *rapid.T) {
 		}
 	}
 }
+
+func TestCountsWithoutEntry(t *testing.T) {
+	// The elements from length on are those of another host's longer array.
+	const length, counted = 4, 8
+	c := countsWith(t, counted)
+	shape := mapwatch.Shape{Type: mapwatch.TypeArray, KeyBytes: 4, ValueBytes: 1, MaxEntries: length}
+	elements := New(shape, Options{}, "self", crdt.NewClock(time.Hour), maphash.MakeSeed()).Store
+	version := crdt.Version{Time: crdt.Timestamp{Wall: 1}, Member: "other"}
+	for _, first := range []int{0, length} {
+		live := crdt.Entry{Key: elementKey(first), Value: []byte{1}, Version: version}
+		deleted := crdt.Entry{Key: elementKey(first + 1), Deleted: true, Version: version}
+		for _, e := range []crdt.Entry{live, deleted} {
+			if _, won, err := elements.Merge(e); !won {
+				t.Fatal("an entry has lost: ", err)
+			}
+		}
+		c.End(elementKey(first + 2))
+	}
+	if n := c.WithoutEntry(elements, length); n != 4 {
+		t.Errorf("%d elements have counts and no entry, want 4", n)
+	}
+}
