@@ -1,6 +1,7 @@
 package node
 
 import (
+	"iter"
 	"slices"
 
 	"github.com/mapgossip/mapgossip/internal/hostmap"
@@ -55,6 +56,11 @@ type countScan struct {
 	recount []byte              // recount has the keys of the recounts that this scan has taken.
 	seen    map[string]struct{} // seen has the elements of an array that the scan has passed.
 	key     []byte              // key is memory for sharedKey.
+
+	// These fields say how far done has come.
+	keysPassed int // nextKeys has returned this many bytes.
+	zeros      reconcile.Walk
+	deferred   reconcile.Walk
 }
 
 // beginScan implements detect.Config.Counting.
@@ -149,33 +155,49 @@ func (s *countScan) done(read feature.CountsRead) (finished bool) {
 		s.x.step(c)
 		return false
 	}
+	finished = true
 	if s.seen != nil {
-		s.readZeros(read)
+		finished = s.readZeros(read)
 	} else if s.how.LocalDeletes {
-		s.touchDeleted(read.Gone)
+		finished = s.touchDeleted(read.Gone)
 	}
-	c.sums.ReadDeferred()
-	c.sums.EndOrphans(&s.how)
+	if finished {
+		c.sums.ReadDeferred(&s.deferred)
+		finished = s.deferred.Done
+	}
+	if finished {
+		c.sums.EndOrphans(&s.how)
+	}
 	s.x.exchange(c, c.recount)
-	if s.judges {
+	if finished && s.judges {
 		c.sums.SetProvenance(nil)
 	}
-	return true
+	return finished
+}
+
+// nextKeys returns the part of some keys that the present call of done handles.
+func (s *countScan) nextKeys(keys []byte) (part iter.Seq[[]byte], isLast bool) {
+	keyBytes := s.kernel.Shape().KeyBytes
+	from := s.keysPassed
+	s.keysPassed = min(from+reconcile.WalkStep*keyBytes, len(keys))
+	return slices.Chunk(keys[from:s.keysPassed], keyBytes), s.keysPassed == len(keys)
 }
 
 // touchDeleted queues the elements that programs have deleted on this host only. The exchange removes
 // their notes, so that all of the next element with the same key counts.
-func (s *countScan) touchDeleted(keys []byte) {
-	for key := range slices.Chunk(keys, s.kernel.Shape().KeyBytes) {
+func (s *countScan) touchDeleted(keys []byte) (finished bool) {
+	part, finished := s.nextKeys(keys)
+	for key := range part {
 		if element, known := s.sharedKey(key); known {
 			s.c.sums.Touch(element)
 		}
 	}
+	return finished
 }
 
 // readZeros queues the elements of an array that have counts, and that the scan has left out because
 // they are all zeros. The keys of an array are the same in both forms.
-func (s *countScan) readZeros(read feature.CountsRead) {
+func (s *countScan) readZeros(read feature.CountsRead) (finished bool) {
 	check := func(element []byte) {
 		_, seen := s.seen[string(element)]
 		hasCounts := slices.ContainsFunc(s.c.sums.Sum(element), func(n uint64) bool { return n != 0 })
@@ -188,14 +210,19 @@ func (s *countScan) readZeros(read feature.CountsRead) {
 		}
 	}
 	if read.All {
-		for element := range s.c.sums.Elements() {
+		for element := range s.c.sums.NextElements(&s.zeros) {
 			check(element)
 		}
-		return
+		return s.zeros.Done
 	}
-	for element := range slices.Chunk(slices.Concat(read.Gone, s.recount), s.kernel.Shape().KeyBytes) {
+	if s.keysPassed == 0 {
+		s.recount = slices.Concat(read.Gone, s.recount)
+	}
+	part, finished := s.nextKeys(s.recount)
+	for element := range part {
 		check(element)
 	}
+	return finished
 }
 
 // awaitNew makes readAwaited read a new element of an LRU map.

@@ -114,3 +114,29 @@ func TestSumsAreExchangedInSteps(t *testing.T) {
 		})
 	}
 }
+
+// A scan leaves out the zeros of an array, so it finds these resets only at its end.
+func TestResetsOfArrayAreReadInSteps(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
+		h := prepareStepped(r, 0, mapwatch.TypeArray)
+		h.fill(t, 5)
+		h.up(t)
+		nodetest.Pass(3 * time.Second)
+		h.fill(t, 0)
+		if err := h.Flush(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		h.wantSteps(t, "reset")
+		h.Down(true)
+		h.Map = h.Kernel.AddMap(h.Map.Shape())
+		h.up(t)
+		nodetest.Pass(3 * time.Second)
+		for key := range manyCounters {
+			if sum := h.sum(key); sum != 0 {
+				t.Fatalf("key %d has the sum %d again", key, sum)
+			}
+		}
+	})
+}

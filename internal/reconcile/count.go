@@ -415,9 +415,14 @@ func belowZero(total uint64) bool { return int64(total) < 0 }
 
 // Elements returns the elements that have counts, in a random order. A key is valid as long as its
 // element has counts, and the loop may End the element that it has got.
-func (c *Counts) Elements() iter.Seq[[]byte] {
+func (c *Counts) Elements() iter.Seq[[]byte] { return c.elementsIn(c.sums.all()) }
+
+// NextElements is Elements for one step of w.
+func (c *Counts) NextElements(w *Walk) iter.Seq[[]byte] { return c.elementsIn(c.sums.step(w)) }
+
+func (c *Counts) elementsIn(rows iter.Seq[rowID]) iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
-		for row := range c.sums.all() {
+		for row := range rows {
 			if c.sumAt(row).live > 0 && !yield(c.sums.key(row)) {
 				return
 			}

@@ -111,12 +111,15 @@ func (c *Counts) queue(s sum) {
 }
 
 // ReadDeferred is Read for the elements whose numbers Exchanged could not judge yet, or that Due
-// has left alone. Call it now and then.
-func (c *Counts) ReadDeferred() {
-	for row := range c.deferred.all() {
+// has left alone. It takes one step of w. Make such a Walk now and then.
+func (c *Counts) ReadDeferred(w *Walk) {
+	for row := range c.deferred.step(w) {
 		c.Read(c.deferred.key(row))
+		c.deferred.remove(c.deferred.key(row))
 	}
-	c.deferred.reset()
+	if c.deferred.len() == 0 {
+		c.deferred.reset()
+	}
 }
 
 // Waits reports whether another exchange would do nothing new for an element, because it waits for

@@ -177,6 +177,24 @@ func (t *elementTable[T]) between(first, last rowID) iter.Seq[rowID] {
 	}
 }
 
+// WalkStep is how many elements one step of a Walk handles at most.
+const WalkStep = 4096
+
+// Walk is a pass over the elements of a Counts that takes many iterations of the event loop. It may
+// miss elements that are added meanwhile. The zero Walk is at the beginning.
+type Walk struct {
+	Done   bool
+	passed rowID
+}
+
+// step yields the next rows of a Walk, as between does.
+func (t *elementTable[T]) step(w *Walk) iter.Seq[rowID] {
+	first := w.passed + 1
+	w.passed = min(w.passed+WalkStep, t.end)
+	w.Done = w.passed == t.end
+	return t.between(first, w.passed)
+}
+
 // all yields the rows in a random order. The loop may remove the row that it has got.
 func (t *elementTable[T]) all() iter.Seq[rowID] {
 	return func(yield func(rowID) bool) {
