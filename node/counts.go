@@ -54,6 +54,10 @@ type counts struct {
 	// checksInherited is set until the inherited counts of elements that no host has are ended.
 	checksInherited bool
 
+	// ending is the running walk of endWithoutEntry, or nil. endsBefore is its wall time.
+	ending     *reconcile.Walk
+	endsBefore int64
+
 	expiry   heldExpiry
 	recounts recounts
 	// awaitedNew has the elements without an entry that a scan has found for a waiting caller.
@@ -209,13 +213,32 @@ func (x *countsFeature) exchangeWithinBudget(c *counts) {
 	}
 }
 
-// step exchanges a part of the backlog. Readiness waits for that, so the budget does not apply.
+// step does a part of the work that is too much for one iteration. Readiness waits for the backlog,
+// so the budget does not apply.
 func (x *countsFeature) step(c *counts) {
 	c.hasSteps = c.missingSums() > 0 && x.hasWholeSums(c)
 	if c.hasSteps {
 		c.sums.QueueBacklog(backlogStep)
 		x.exchange(c, c.recount)
 	}
+	if c.ending == nil || x.keepsExpired(c) {
+		return
+	}
+	c.hasSteps = true
+	c.sums.EndWithoutEntry(c.ending, c.of.State, c.endsBefore)
+	x.execute(c.store)
+	if c.ending.Done {
+		c.ending = nil
+	}
+}
+
+// endWithoutEntry makes the next steps run reconcile.Counts.EndWithoutEntry.
+func (c *counts) endWithoutEntry(before int64) {
+	if c.ending != nil { // The new walk replaces the running one.
+		before = max(before, c.endsBefore)
+	}
+	c.ending = new(reconcile.Walk)
+	c.endsBefore = before
 }
 
 // exchange adds the other hosts' counts to the kernel map, and publishes what this host's programs
@@ -304,8 +327,7 @@ func (x *countsFeature) checkInherited(_ context.Context, m *feature.Map, _ int6
 	c.checksInherited = false
 	hadAllElements := !m.State.Standby.On() && m.Direction != DirectionSend
 	if hadAllElements && !m.Shape.IsArray() {
-		c.sums.EndWithoutEntry(m.State, m.State.FirstRead.Began())
-		x.execute(c.store)
+		c.endWithoutEntry(m.State.FirstRead.Began())
 	}
 }
 

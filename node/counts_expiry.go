@@ -75,6 +75,5 @@ func (x *countsFeature) endExpired(_ context.Context, m *feature.Map, now int64)
 		return
 	}
 	e.ended = true
-	c.sums.EndWithoutEntry(m.State, before)
-	x.execute(c.store)
+	c.endWithoutEntry(before)
 }

@@ -373,9 +373,10 @@ func (c *Counts) Inherit(earlier *crdt.Store, floor int64, columns []int) {
 }
 
 // EndWithoutEntry drops the counts of the elements that have no live entry in elements, and have not
-// been counted in since the wall time before. A later share may have overtaken its entry.
-func (c *Counts) EndWithoutEntry(elements *Map, before int64) {
-	for element := range c.Elements() {
+// been counted in since the wall time before. A later share may have overtaken its entry. It takes
+// one step of w.
+func (c *Counts) EndWithoutEntry(w *Walk, elements *Map, before int64) {
+	for element := range c.NextElements(w) {
 		e, known := elements.Store.Get(element)
 		isLive := known && !e.Deleted
 		if !isLive && c.Latest(element).Time.Wall < before {

@@ -251,3 +251,20 @@ func TestCountsWithoutEntry(t *testing.T) {
 		t.Errorf("%d elements have counts and no entry, want 4", n)
 	}
 }
+
+func TestCountsEndWithoutEntryInSteps(t *testing.T) {
+	const counted = 2*WalkStep + 1
+	c := countsWith(t, counted)
+	elements := New(mapwatch.Shape{KeyBytes: 4, ValueBytes: 1}, Options{}, "self", crdt.NewClock(time.Hour), maphash.MakeSeed())
+	left := counted
+	for w := new(Walk); !w.Done; {
+		c.EndWithoutEntry(w, elements, math.MaxInt64)
+		left = max(0, left-WalkStep)
+		if n := len(slices.Collect(c.Elements())); n != left {
+			t.Fatalf("%d elements have counts, want %d", n, left)
+		}
+	}
+	if left != 0 {
+		t.Errorf("the walk has left out %d elements", left)
+	}
+}
