@@ -66,8 +66,10 @@ func (f *firstReads) maintain(_ context.Context, m *feature.Map, now int64) {
 	}
 	undecided := read.Open() && !read.Isolated() && m.Stage == feature.Live
 	if undecided && m.State.Conns.Preexisting.Watching() == 0 && f.host.Filled(m.Name) {
-		f.report(m)
-		read.StampNew(f.host.Wall(now), now)
+		if outcome, done := read.Conclude(); done {
+			f.report(m, outcome)
+			read.StampNew(f.host.Wall(now), now)
+		}
 	}
 	if m.Stage == feature.Live && !read.Open() && !read.Isolated() {
 		f.followLoader(m, now)
@@ -172,8 +174,7 @@ func (f *firstReads) reportReleased(m *feature.Map) {
 	}
 }
 
-func (f *firstReads) report(m *feature.Map) {
-	o := m.State.FirstRead.Conclude()
+func (f *firstReads) report(m *feature.Map, o reconcile.Outcome) {
 	if !f.shared(m.Name) {
 		o.Added = 0
 	}

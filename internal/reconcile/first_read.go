@@ -24,8 +24,10 @@ import (
 //
 // None of this applies to tables of connections, see conn_preexisting.go.
 
-// stampLimit is how many new keys one call of FirstRead.StampNew stamps at most.
-const stampLimit = 64 << 10
+const (
+	judgeLimit = 256 << 10 // One call of FirstRead.Conclude judges at most this many elements.
+	stampLimit = 64 << 10  // One call of FirstRead.StampNew stamps at most this many new keys.
+)
 
 // FirstRead follows the elements of unknown age from the first read of a kernel map until the map is
 // filled.
@@ -218,16 +220,22 @@ func (f *FirstRead) Disputes() int { return f.disputes }
 func (f *FirstRead) Open() bool { return len(f.read)+len(f.pending) > 0 }
 
 // Conclude returns what the first read has done, once. Call it before StampNew, when the map is
-// filled and not Isolated, and no dispute is open. It reads the entry of each element found.
-func (f *FirstRead) Conclude() Outcome {
-	for slot := range crdt.Slot(len(f.read)) {
-		f.judge(slot)
+// filled and not Isolated, and no dispute is open. It reads the entry of each element found, and
+// returns false while elements are left for another call.
+func (f *FirstRead) Conclude() (outcome Outcome, done bool) {
+	left := max(0, len(f.read)-judgeLimit)
+	for slot := left; slot < len(f.read); slot++ {
+		f.judge(crdt.Slot(slot))
 	}
-	outcome := f.outcome
+	f.read = f.read[:left]
+	if left > 0 {
+		return Outcome{}, false
+	}
+	outcome = f.outcome
 	f.reported = outcome.Replaced + outcome.Deleted
 	f.read = nil
 	f.outcome = Outcome{}
-	return outcome
+	return outcome, true
 }
 
 // TakeReported returns how many replaced and deleted elements Conclude has last counted, once. A
