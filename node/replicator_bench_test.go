@@ -173,7 +173,8 @@ func (h *iterationHost) awaitEntries() {
 	})
 	h.await(func(Status) bool { return h.node.Flush(h.Context()) == nil })
 	flushed := time.Now()
-	h.await(func(Status) bool { return time.Since(flushed) > 2*time.Second }) // Housekeeping ends the first read.
+	// Housekeeping judges the first read meanwhile, and saves the keys of the loader.
+	h.await(func(Status) bool { return time.Since(flushed) > metaInterval })
 	value := make([]uint64, h.rules.ValueSize()/8)
 	h.must(h.rules.Lookup(uint32(iterationEntries-1), value))
 	if value[0] != 5 {
@@ -186,6 +187,7 @@ func (h *iterationHost) awaitEntries() {
 // the time. The log has the calls of each iteration that exceeds iterationLimit.
 //
 //	ms-first     a first start on a full map
+//	ms-new-keys  a start with state, on a map whose keys are all new and need stamps
 //	ms-restart   a stop, and a start with state
 //	ms-join      a second host joins with an empty map, and leaves; the figure is for both hosts
 //	ms-replace   a loader replaces the kernel map by an empty one
@@ -210,6 +212,18 @@ func benchmarkIterations(b *testing.B, kind ebpf.MapType, fields string) {
 		}
 	}
 	for b.Loop() {
+		loaded := newIterationHost(b, "loaded", kind, fields, meter)
+		loaded.load("packets", "action")
+		loaded.start()
+		loaded.await(func(s Status) bool { return s.Ready })
+		loaded.stop()
+		loaded.load("packets", "action")
+		loaded.fill()
+		loaded.start()
+		loaded.awaitEntries()
+		loaded.stop()
+		report("new-keys")
+
 		host := newIterationHost(b, "first", kind, fields, meter)
 		host.load("packets", "action")
 		host.fill()
