@@ -1,6 +1,8 @@
 package node
 
 import (
+	"math"
+
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/state"
 )
@@ -8,6 +10,10 @@ import (
 // The state directory has the keys of a map's loader (reconcile.LoaderKeys) as entries without values,
 // under a name of their own. A tombstone takes a key out. Releases up to 0.8.0 ignore that name, and
 // drop its entries with their next snapshot.
+
+// loaderKeysLimit is how many keys of a map's loader one iteration saves. If the agent is killed before
+// it has saved the others, the next run only fails to report that the loader omits them.
+const loaderKeysLimit = 256 << 10
 
 // loaderEntries returns the name under which the keys of the map's loader are saved.
 func (b *binding) loaderEntries() string { return b.entries + " loader" }
@@ -22,9 +28,16 @@ func (d *stateDir) loaderEntry(b *binding, slot crdt.Slot) (_ crdt.Entry, known 
 // appendLoaderKeys adds the changes of the loader's keys to the journal.
 func (d *stateDir) appendLoaderKeys(b *binding) {
 	d.loaderTime = max(d.loaderTime+1, d.clock.time().UnixNano())
-	for slot := range b.State.Loader.TakeUnsaved() {
+	limit := loaderKeysLimit
+	select {
+	case <-d.loop.Done(): // No later call follows, and nothing waits for the event loop.
+		limit = math.MaxInt
+	default:
+	}
+	name := b.loaderEntries()
+	for _, slot := range b.State.Loader.TakeUnsaved(limit) {
 		if e, known := d.loaderEntry(b, slot); known {
-			d.dir.Append(b.loaderEntries(), e, state.Applied)
+			d.dir.Append(name, e, state.Applied)
 		}
 	}
 }

@@ -87,11 +87,17 @@ func (l *LoaderKeys) Omitted(limit int) (n int, keys [][]byte) {
 // Has reports whether the key in a slot is one of the loader's.
 func (l *LoaderKeys) Has(slot crdt.Slot) bool { return l.keys.has(slot) }
 
-// TakeUnsaved returns the slots for which Has may have changed since the last call.
-func (l *LoaderKeys) TakeUnsaved() iter.Seq[crdt.Slot] {
-	unsaved := l.unsaved
+// TakeUnsaved returns at most limit slots for which Has may have changed since they were last returned.
+func (l *LoaderKeys) TakeUnsaved(limit int) (slots []crdt.Slot) {
+	for slot := range l.unsaved.all() {
+		if len(slots) == limit {
+			return slots
+		}
+		l.unsaved.remove(slot)
+		slots = append(slots, slot)
+	}
 	l.unsaved = nil
-	return unsaved.all()
+	return slots
 }
 
 // isLive reports whether the entry in a slot has a value that somebody has written.

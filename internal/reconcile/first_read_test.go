@@ -2,6 +2,7 @@ package reconcile
 
 import (
 	"hash/maphash"
+	"slices"
 	"testing"
 	"time"
 
@@ -31,5 +32,14 @@ func TestFirstReadIsJudgedInSteps(t *testing.T) {
 	}
 	if outcome, done := f.Conclude(); !done || outcome.Added != elements {
 		t.Errorf("the second call returns %d added keys and %v, want %d and true", outcome.Added, done, elements)
+	}
+}
+
+func TestLoaderKeysAreSavedInSteps(t *testing.T) {
+	loader := &loadedMap(5).Loader
+	for _, want := range [][]crdt.Slot{{0, 1}, {2, 3}, {4}, nil} {
+		if got := loader.TakeUnsaved(2); !slices.Equal(got, want) {
+			t.Fatalf("the next slots are %v, want %v", got, want)
+		}
 	}
 }
