@@ -212,17 +212,19 @@ func benchmarkIterations(b *testing.B, kind ebpf.MapType, fields string) {
 		}
 	}
 	for b.Loop() {
-		loaded := newIterationHost(b, "loaded", kind, fields, meter)
-		loaded.load("packets", "action")
-		loaded.start()
-		loaded.await(func(s Status) bool { return s.Ready })
-		loaded.stop()
-		loaded.load("packets", "action")
-		loaded.fill()
-		loaded.start()
-		loaded.awaitEntries()
-		loaded.stop()
-		report("new-keys")
+		if fields == "" { // Counters would add only time.
+			loaded := newIterationHost(b, "loaded", kind, fields, meter)
+			loaded.load("packets", "action")
+			loaded.start()
+			loaded.await(func(s Status) bool { return s.Ready })
+			loaded.stop()
+			loaded.load("packets", "action")
+			loaded.fill()
+			loaded.start()
+			loaded.awaitEntries()
+			loaded.stop()
+			report("new-keys")
+		}
 
 		host := newIterationHost(b, "first", kind, fields, meter)
 		host.load("packets", "action")
