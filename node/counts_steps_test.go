@@ -140,3 +140,21 @@ func TestResetsOfArrayAreReadInSteps(t *testing.T) {
 		}
 	})
 }
+
+// The write of an element with counters costs three exchanges, so few fit into one iteration.
+func TestEmptyKernelMapGetsSumsInSteps(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
+		h := prepareStepped(r, 0, mapwatch.TypeHash)
+		h.fill(t, 5)
+		h.up(t)
+		nodetest.Pass(3 * time.Second)
+		h.most.Store(0)
+		h.Map = h.Kernel.AddMap(h.Map.Shape())
+		h.wantSums(t, "empty kernel map", 5)
+		if most := h.most.Load(); most > 8<<10 {
+			t.Errorf("one iteration has made %d exchanges", most)
+		}
+	})
+}

@@ -7,10 +7,11 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// One call of Unseen stops at either of these limits, so that it takes some milliseconds at most.
+// One call of Unseen stops at any of these limits, so that it takes some milliseconds at most.
 const (
 	unseenWords = 2048 // words of Scan.seen, with 64 slots each
 	unseenKeys  = 4096 // keys that become unsettled; the last word may add 63
+	refillKeys  = 1024 // keys that are written to a new kernel map, which takes long with counters
 )
 
 // Scan is one comparison of a whole kernel map with the store. Map.Scanned takes the elements that the kernel holds, and then
@@ -218,7 +219,11 @@ func (m *Map) Unseen(s *Scan, now int64) (done bool) {
 		return false
 	}
 	unseen := 0
-	for end := min(s.next+unseenWords, len(s.seen)); s.next < end && unseen < unseenKeys; s.next++ {
+	limit := unseenKeys
+	if m.restored.replaced() {
+		limit = refillKeys
+	}
+	for end := min(s.next+unseenWords, len(s.seen)); s.next < end && unseen < limit; s.next++ {
 		for missing := ^s.seen[s.next]; missing != 0; missing &= missing - 1 {
 			slot := crdt.Slot(64*s.next + bits.TrailingZeros64(missing))
 			if slot >= s.slots {
