@@ -101,6 +101,7 @@ func TestCommandsOfOlderAgent(t *testing.T) {
 		{"get flows 01000000", `(?m)^value +0700000000000000`},
 		{"get flows 01000000 --members", `(?m)^equal on 2 members`},
 		{"dump flows", `(?m)^01000000 .* 0700000000000000`},
+		{"dump flows value=0700000000000000 -o list", `\A1\.0\.0\.0\n\z`},
 		{"dump flows --tombstones -o json", `"key":"01000000"`},
 		{"dump flows -o list", `(?m)^1\.0\.0\.0$`},
 		{"diff flows b", `(?m)^equal`},
