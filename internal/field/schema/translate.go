@@ -180,17 +180,22 @@ func (p *Part) shared(dst, key, b []byte, h *Host) (shared []byte, known bool) {
 	dst = append(dst, make([]byte, p.sharedBytes-p.hostBytes)...)
 	shared = dst[at:]
 	for i := range p.fields {
-		f := &p.fields[i]
-		switch {
-		case f.kept() || !f.selects(key, b):
-		case f.kind == Time:
-			clear(shared[f.at:][:f.bytes])
-			binary.BigEndian.PutUint64(shared[f.slot:], h.clock(f.unit).shared(f.load(b), f.most()))
-		default:
-			known = p.writeName(f, shared, b, h) && known
-		}
+		known = p.share(&p.fields[i], shared, key, b, h) && known
 	}
 	return dst, known
+}
+
+// share translates one field of b, of which shared starts as a copy.
+func (p *Part) share(f *field, shared, key, b []byte, h *Host) (known bool) {
+	switch {
+	case f.kept() || !f.selects(key, b):
+	case f.kind == Time:
+		clear(shared[f.at:][:f.bytes])
+		binary.BigEndian.PutUint64(shared[f.slot:], h.clock(f.unit).shared(f.load(b), f.most()))
+	default:
+		return p.writeName(f, shared, b, h)
+	}
+	return true
 }
 
 // Host appends the host form of b, which is in shared form. present is the existing element in host form, whose Local and Count
