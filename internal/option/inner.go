@@ -26,6 +26,14 @@ func InnerFault(c MapConfig) error {
 	return fmt.Errorf("%s stands for all inner maps of a map of maps, and needs the option inner or into: %s", c.Target, InnerChoice)
 }
 
+// CopiesFault returns an error if c stands for inner maps, and has an option that needs a single map.
+func CopiesFault(c MapConfig) error {
+	if wrong := NotWithCopies(c.MapOptions); HasInner(c) && wrong != "" {
+		return fmt.Errorf("%s is for a single map, and %s stands for several: leave one out", wrong, c.Target)
+	}
+	return nil
+}
+
 // AsOuter returns the map that a pattern PIN/* stands for if PIN is a map of maps, with its profile applied.
 func AsOuter(pattern Parsed) (MapConfig, error) {
 	return WithProfile(MapAt(pattern, NameOf(pattern.Target), pattern.Target).MapConfig)

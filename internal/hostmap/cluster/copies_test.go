@@ -108,14 +108,15 @@ func TestUnwrittenCopyIsNoDelete(t *testing.T) {
 	})
 }
 
-func TestSenderKeepsItsOnlyCopy(t *testing.T) {
+// A sender would write no further copy, and a missing copy counts as a delete.
+func TestReloadRefusesSenderAsStartDoes(t *testing.T) {
 	withInnerHashes(t, func(t *testing.T, a, b *nodetest.Balancer) {
-		a.Reconfigure(t, func(c *node.Config) {
-			c.Maps = []node.MapConfig{{Target: nodetest.OwnPin + "/*", MapOptions: node.MapOptions{Inner: "same", Direction: node.DirectionSend}}}
-		})
+		c := a.Member.Config()
+		c.Maps = []node.MapConfig{{Target: nodetest.OwnPin + "/*", MapOptions: node.MapOptions{Inner: "same", Direction: node.DirectionSend}}}
+		if err := a.Reload(t.Context(), c); !errors.Is(err, node.ErrConfig) {
+			t.Errorf("the reload returns %v", err)
+		}
 		a.Set(t, 0, 2, 5)
-		wantCopies(t, 2, 5, b)
-		a.Reconfigure(t, func(c *node.Config) { c.Maps = a.Config.Maps })
 		wantCopies(t, 2, 5, a, b)
 	})
 }
