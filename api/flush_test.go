@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/api/fake"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 type flushedNode struct {
@@ -59,6 +60,18 @@ func TestLeaveWaitsForTheRead(t *testing.T) {
 func TestLastOfLayoutLeavesOnlyByForce(t *testing.T) {
 	n := fake.Node{State: fake.Well()}
 	n.State.Maps[0].LastOfLayout = true
+	wantLeaveOnlyByForce(t, n)
+}
+
+func TestHolderLeavesOnlyByForce(t *testing.T) {
+	n := fake.Node{State: fake.Well()}
+	n.State.Maps[0].Hold = new(status.Hold)
+	n.State.Maps[0].MembersAlive = 2
+	wantLeaveOnlyByForce(t, n)
+}
+
+func wantLeaveOnlyByForce(t *testing.T, n fake.Node) {
+	t.Helper()
 	for target, want := range map[string]int{"/v1/leave": http.StatusConflict, "/v1/leave?force=1": http.StatusOK} {
 		left, w := false, httptest.NewRecorder()
 		s := NewServer(n, nil, func() { left = true }, Config{}, time.Now, slog.New(slog.DiscardHandler))

@@ -49,7 +49,7 @@ func (au *auditor) Subscribe(on *feature.Hooks) {
 		return nil
 	})
 	on.Reloaded.Add(au.repeat)
-	on.Rebound.Add(au.forgetUnused)
+	on.Begun.Add(au.forgetUnused)
 }
 
 // forgetUnused withdraws the finding that no program uses a map, because it was about the previous

@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/option"
@@ -41,7 +40,7 @@ type binding struct {
 	// since is the wall time at which this map replaced one with another type, key size, value size or fields, or 0 if it
 	// replaced none.
 	since int64
-	next  hostmap.Map // while leaving: the map of another shape that takes this one's place; may be nil
+	next  hostmap.Map // while leaving or converting: the kernel map that is opened next; may be nil
 	// staleBy is the ID of the kernel map that programs use instead of the replicated one, or 0. See stalePins.
 	staleBy uint32
 	// forgotten means that the log has warned that other members collected tombstones which this agent missed.
@@ -54,24 +53,30 @@ type binding struct {
 	// moving is set while elements are rewritten because this host's interface indexes or table rows were renumbered. Neither
 	// the old nor the new numbering fits all elements meanwhile.
 	moving      bool
-	refusal     error    // why the cluster refused the map when it was announced; nil: it did not
-	gone        error    // why the target does not lead to the kernel map; nil: it does
-	loggedError string   // the latest error in the log, without digits
-	loggedRow   string   // the latest missing row in the log
-	nextRowLog  int64    // the boot time before which no further row is logged
-	retryAt     int64    // retryAt is the boot time before which the target is not opened again.
-	forgotAt    int64    // forgotAt is the boot time at which the history of quiet keys was last released (reconcile.Map.Forget).
-	entries     string   // name of the entries in the state directory
-	saved       *mapMeta // saved describes the map as the state directory had it. It is nil once the kernel map is replaced.
+	refusal     error  // why the cluster refused the map when it was announced; nil: it did not
+	gone        error  // why the target does not lead to the kernel map; nil: it does
+	loggedError string // the latest error in the log, without digits
+	loggedRow   string // the latest missing row in the log
+	nextRowLog  int64  // the boot time before which no further row is logged
+	retryAt     int64  // retryAt is the boot time before which the target is not opened again.
+	forgotAt    int64  // forgotAt is the boot time at which the history of quiet keys was last released (reconcile.Map.Forget).
+	entries     string // name of the entries in the state directory
+	// was describes the past from which the map has begun. It is nil once the first scan is over.
+	was *mapMeta
+	// source is the past that the state directory describes instead of this binding, until it has all
+	// that a conversion has made of that past. It may be nil.
+	source   *past
+	released bool // A reload has taken the map out of the configuration.
+	writing  bool // Saved entries are on their way to the kernel map.
+	// wasStandby means that the past had the same kernel map, and was on standby for it. A standby's
+	// kernel map need not match the store, so it counts as a new one.
+	wasStandby bool
 	// refills is set if it is normal that the kernel map lacks the saved entries, so that writing them needs no warning. That is so
 	// after a reboot, and if the host was a standby in the last run. It is cleared when a loader replaces the kernel map.
 	refills bool
-	// adopting is set from formerMaps.adopt until the first scan is over. Meanwhile the state has only
-	// the former map, so that the next run adopts it again.
-	adopting bool
 
 	sides      sides       // sides is zero without the option convert.
-	conversion *conversion // conversion is nil unless the store is being filled from a former layout.
+	conversion *conversion // conversion is nil unless the map is closed until that has run.
 
 	// counted has the count fields of this map's former layouts, as schema.CountFields describes them.
 	counted []string
@@ -185,10 +190,4 @@ func typeWithFields(mapType, fields string) string {
 	sum := fnv.New32a()
 	sum.Write([]byte(fields))
 	return fmt.Sprintf("%s with fields %08x", mapType, sum.Sum32())
-}
-
-// wasStandby reports whether the last run had the same kernel map, and was on standby for it. A standby's kernel map need not
-// match the store, so this run treats that map like a new one.
-func (b *binding) wasStandby() bool {
-	return b.saved != nil && b.saved.ID == b.Shape.ID && b.saved.Standby != (crdt.Timestamp{})
 }

@@ -41,6 +41,7 @@ type capturer struct {
 	pinsUnusable atomic.Bool // pinsUnusable is set if the latest Watch does without the optional pins. Any goroutine may use it.
 
 	take     func(writes int, batches ...mapwatch.Batch) // replicator.takeBatches
+	release  func(b *binding, why error)                 // release closes a map that cannot be captured.
 	reopened func(context.Context)                       // runs before the first record of another Watch
 
 	watch       mapwatch.Watch        // nil: no kernel map is captured
@@ -107,7 +108,7 @@ func (cp *capturer) renewIfDue(ctx context.Context) {
 // records, so advance requests a batch, which may be empty, once the watermark is older than lag. It requests one at once if a
 // map has just been bound, or if needed reports that a map needs a batch each second.
 func (cp *capturer) advance(lag time.Duration, needed func(*feature.Map) bool) {
-	if cp.clock.now()-cp.upto >= int64(lag) || slices.ContainsFunc(cp.maps.all, func(b *binding) bool { return cp.upto < b.capture.validFrom || needed(&b.Map) }) {
+	if cp.clock.now()-cp.upto >= int64(lag) || slices.ContainsFunc(cp.maps.all, func(b *binding) bool { return (b.Kernel != nil && cp.upto < b.capture.validFrom) || needed(&b.Map) }) {
 		cp.Barrier()
 	}
 	if !slices.ContainsFunc(cp.maps.all, func(b *binding) bool { return b.Kernel != nil }) {
@@ -378,7 +379,8 @@ func (cp *capturer) finishRewatch(ctx context.Context, w mapwatch.Watch, maps, b
 	if lost != nil {
 		for _, b := range maps {
 			if !b.capture.wasWatched {
-				b.release(lost, now+int64(time.Minute))
+				cp.release(b, lost)
+				b.retryAt = now + int64(time.Minute)
 			}
 		}
 		maps = before
@@ -389,16 +391,6 @@ func (cp *capturer) finishRewatch(ctx context.Context, w mapwatch.Watch, maps, b
 		b.scan.Lost = true // there was no capture in between
 	}
 	cp.reopened(ctx) // before the records of maps that have been replaced arrive
-}
-
-// release closes a kernel map that cannot be captured. The binder opens the target again at
-// until (boot) or later.
-func (b *binding) release(why error, until int64) {
-	b.gone = errors.Join(why, b.Kernel.Close())
-	b.Kernel, b.Stage, b.retryAt = nil, feature.Waiting, until
-	b.lastRead = lastReadNone
-	b.State.Unbind()
-	b.scan.RefuseRequest(b.gone)
 }
 
 // Barrier asks the Watch for a batch that covers this moment. It does not block.

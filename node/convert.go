@@ -3,289 +3,212 @@ package node
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"log/slog"
-	"slices"
+	"math"
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/internal/field/convert"
-	"github.com/mapgossip/mapgossip/internal/field/schema"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
-	"github.com/mapgossip/mapgossip/internal/operator/inspect"
+	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/option/keytext"
 	"github.com/mapgossip/mapgossip/internal/reconcile"
-	"github.com/mapgossip/mapgossip/internal/text/private"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
-// The hosts of two layouts are the two sides of a partition, and a host
-// whose map gets another layout changes sides. Its store is restored as after a reboot, with the
-// versions, the tombstones and the crdt.Progress. Only the values are rewritten. convert_sides.go
-// has what both sides do meanwhile.
+// The hosts of two layouts are the two sides of a partition, and a host whose map gets another layout
+// changes sides. A conversion makes a past in the new layout, with the versions, the tombstones and the
+// crdt.Progress of the old one, and the map begins from that. convert_entries.go and convert_counts.go
+// rewrite the values, and convert_sides.go has what both sides do meanwhile.
 //
 // The Progress claims that the store has each entry, so the other members would delete one that is
 // left out. Therefore all entries are converted or none, and the state directory describes the new
-// map only once it has them all (binding.adopting). Until then, a restart converts again.
+// map only once it has them all (binding.source). Until then, a restart converts again.
 
-// convertSlots is how many slots of the former store one iteration converts.
+// convertSlots is how many converted entries one iteration saves.
 const convertSlots = 4096
 
-// converter gives a new binding the entries of its former layout. After New, only the event loop uses it.
-type converter struct {
-	log      *slog.Logger
-	clock    *clocks
-	hlc      *crdt.Clock
-	self     string
-	former   *formerMaps
-	save     func(*binding, []crdt.Slot)
-	restored func(*binding) // restored is called for a store that has got the Progress of a former one.
-}
-
-// conversion is the work that is left for one map.
+// conversion makes the past of a binding from pasts that the binding cannot take over as they are.
+// Its method run only reads those, and runs beside the event loop.
 type conversion struct {
-	former    *formerMap
-	inPlace   bool       // The kernel map stays, see beginInPlace.
-	transfers []transfer // The first transfer is under way.
+	from    *past // from has the map's name. It may be nil.
+	counted *past // counted has had the kernel map last, or else is from.
+	to      *past
 
-	value []byte // Each step reuses this buffer.
+	kernel   hostmap.Map
+	layout   convert.Layout // layout is the new one.
+	declared keytext.Declaration
+	self     string
+	wall     int64
+
+	converts       bool // The option convert is on.
+	hasConnections bool
+	hasCopies      bool
+
+	ctx    context.Context
+	cancel context.CancelFunc
+
+	// The remaining fields are results of run.
+	rewriting  *rewriting // rewriting is nil unless the entries were carried over.
+	obstacle   error      // obstacle is a clause that says why they were not.
+	redeclared uint16     // redeclared has a bit for each counter that the same kernel map did not have.
 }
 
-// transfer converts one store: that of the entries, or that of the counts.
-type transfer struct {
-	from    formerStore
-	to      *binding
-	convert func(dst, old []byte) []byte
-	next    crdt.Slot
-	highest crdt.Timestamp // highest is the latest version of this member so far.
+// newConversion puts the kernel map of b aside, and closes b until its conversion has run. blank is
+// the past that b would have without the others.
+func (bd *binder) newConversion(ctx context.Context, b *binding, blank, from, counted *past) *conversion {
+	c := &conversion{from: from, counted: counted, to: new(*blank), kernel: b.Kernel, layout: blank.layout(), declared: b.DeclaredKey(),
+		self: bd.self, wall: bd.clock.time().UnixNano(),
+		converts: b.converts(), hasConnections: bd.maps.configured.IsConnectionTable(&b.Parsed), hasCopies: option.HasCopies(b.MapConfig)}
+	c.ctx, c.cancel = context.WithCancel(context.WithoutCancel(ctx))
+	c.layout.MaxEntries = b.Shape.MaxEntries
+	c.to.replaceKernelMap(bd.kernel.Boot(), b.Shape.ID)
+	if b.counts != nil {
+		sums := reconcile.NewCounts(b.Shape.KeyBytes, b.counts.numbers(), bd.self, bd.hlc, bd.seed)
+		c.to.counts = &pastCounts{sums: sums, entries: b.counts.store.entries}
+	}
+	b.conversion, b.source, b.next = c, cmp.Or(from, counted), b.Kernel
+	bd.begin(b, blank, nil)
+	return c
 }
 
-// begin sets b.conversion if the entries of f are to be converted, and reports whether it did. same
-// means that b has the kernel map of f.
-func (cv *converter) begin(b *binding, f *formerMap, same bool) bool {
-	if !b.converts() || b.Kernel == nil || f.store == nil {
-		return false
+// run fills c.to.
+func (c *conversion) run() {
+	c.to.Counted = c.counted.countedSoFar()
+	c.startStore()
+	if c.from != nil {
+		c.convertEntries()
 	}
-	b.resumeSides(f.Conversion)
-	b.sides.apart = b.sides.apart || !f.fits(b)
-	if same {
-		return cv.beginInPlace(b, f)
+	if c.to.counts != nil && c.ctx.Err() == nil {
+		c.convertCounts()
 	}
-	plan, err := planFor(b, f)
-	if err != nil {
-		if !f.fits(b) { // Otherwise the members have the entries, and formerMaps.recallEntries their versions.
-			cv.refuse(b, f, err)
-		}
-		return false
-	}
-	value := func(dst, old []byte) []byte {
-		dst, _ = plan.Value(dst, old) // planFor has tried each value.
-		return dst
-	}
-	b.conversion = &conversion{former: f, transfers: []transfer{{from: cv.entriesFor(b, f), to: b, convert: value}}}
-	if b.counts != nil && f.Counts != nil {
-		b.conversion.transfers = append(b.conversion.transfers, transfer{from: *f.Counts, to: b.counts.store, convert: plan.Share})
-	}
-	for _, t := range b.conversion.transfers {
-		t.to.State.BeginRestore(false, t.from.Progress.Floor)
-	}
-	b.State.FirstRead.TakeAdded(plan.Added())
-	b.refills = true
-	return true
 }
 
-// beginInPlace is begin for a kernel map that has only got other fields, such as a further counter.
-// The values stay, and what differs in the kernel map is a change of programs, as after a restart.
-// If the agent had not filled the kernel map yet, the entries win instead, as after a reboot.
-// formerMaps.inheritCounts takes care of the counts.
-func (cv *converter) beginInPlace(b *binding, f *formerMap) bool {
-	hasNewest := f.MatchesKernel || f.Unfilled // Otherwise programs may have changed the map unseen.
-	if !hasNewest || !b.sides.convertible {
-		return false
-	}
-	if !slices.Equal(schema.Describe(*f.Fields).Translated, schema.Describe(b.fields).Translated) {
-		cv.log.Warn("the map has other translated fields, so its entries are not converted: the elements of the kernel map stay, and count as older than all writes", "map", b.Name)
-		return false
-	}
-	unchanged := func(dst, old []byte) []byte { return append(dst, old...) }
-	b.conversion = &conversion{former: f, inPlace: true, transfers: []transfer{{from: f.formerStore, to: b, convert: unchanged}}}
-	b.State.BeginRestore(f.MatchesKernel, f.Progress.Floor, b.Translation().WrittenEarlier()...)
-	b.State.FirstRead.TakeAdded(f.Conversion.Added)
-	b.refills = !f.MatchesKernel
-	if !f.Conversion.EvictedNone {
-		b.State.Capacity.MayHaveEvicted()
-	}
-	return true
+// startStore gives c.to an empty store.
+func (c *conversion) startStore() {
+	c.to.entries = reconcile.Past{Store: reconcile.NewStore(c.kernel.Shape())}
+	c.to.entries.Store.Progress().Begin(c.wall)
 }
 
-// unwritten returns the Standing of each entry that the kernel map may lack.
-func (b *binding) unwritten() map[crdt.Slot]reconcile.Standing {
-	standings := make(map[crdt.Slot]reconcile.Standing)
-	for slot := range b.State.Store.Slots() {
-		e, known := b.State.Store.At(slot)
-		if !known {
-			continue
-		}
-		s := b.standing(slot, e)
-		pending, _ := b.State.Backlog.Lacks(slot)
-		s.Waiting = s.Waiting || (pending && !s.Outlived)
-		if s.Waiting || s.Outlived || len(s.Older) > 0 {
-			standings[slot] = s
-		}
-	}
-	return standings
-}
+// isInPlace reports whether a past has had the kernel map of the result.
+func (c *conversion) isInPlace(p *past) bool { return p.hadKernelMap(c.to.LastBoot, c.to.ID) }
 
-func (b *binding) layout() convert.Layout {
-	return convert.Layout{MapType: b.Shape.Type, Types: b.sides.types, Fields: b.fields, Outline: b.outline,
-		KeyBytes: b.Shape.KeyBytes, ValueBytes: b.Shape.ValueBytes, MaxEntries: b.Shape.MaxEntries}
-}
-
-func (f *formerMap) layout() convert.Layout {
-	return convert.Layout{MapType: f.Conversion.MapType, Types: f.Conversion.Types, Fields: f.fields(), Outline: f.Outline, KeyBytes: f.KeyBytes, ValueBytes: f.ValueBytes}
-}
-
-// holdsGlobals reports whether m is a data section. Only that has a type for its value and none for
-// its key. Its variables may lack a name of their own, and a conversion would take those for padding.
-func holdsGlobals(m hostmap.Map) bool {
-	key, value := m.Layouts()
-	return !key.Known() && (m.Shape().IsArray() && value.Known() || m.Shape().NamedLikeGlobals())
-}
-
-// planFor returns the plan from f to b, or a clause that says why not all entries can be converted.
-func planFor(b *binding, f *formerMap) (*convert.Plan, error) {
-	switch {
-	case b.sides.hasConnections:
-		return nil, errors.New("it is a table of connections")
-	case !b.sides.convertible:
-		return nil, errors.New("it stands for several kernel maps")
-	case holdsGlobals(b.Kernel):
-		return nil, errors.New("it holds global variables")
-	}
-	plan, err := convert.Compile(f.layout(), b.layout())
-	if err != nil && f.Conversion.Types == "" && b.sides.types != "" {
-		return nil, errors.New("no types (BTF) of the former layout are saved: it had none, or its agent had convert=off or was of 0.8.0 or older")
-	}
-	if err == nil {
-		entries, _ := f.store.Len()
-		err = plan.CheckCount(entries)
-	}
-	if err != nil || !plan.MayFail() {
-		return plan, err
-	}
-	var value []byte
-	for e := range f.store.All() {
-		if e.Deleted {
-			continue
-		}
-		value, err = plan.Value(value[:0], e.Value)
-		err = cmp.Or(plan.CheckKey(e.Key), err)
-		if err != nil {
-			whole := fmt.Errorf("at key %s, %w", inspect.KeyText(b.Kernel, b.DeclaredKey(), e.Key), err)
-			return nil, private.Hide(whole, "at a key that the agent's log names, "+err.Error())
-		}
-	}
-	return plan, nil
-}
-
-// step converts and saves some entries of b, and reports whether all are done.
-func (cv *converter) step(b *binding) (done bool) {
+// convert runs the conversion of b, and saves the result. b stays closed. call runs a function on the
+// event loop. convert returns false if that has ended, or if b is leaving.
+func (bd *binder) convert(b *binding, call func(func()) error) bool {
 	c := b.conversion
-	t := &c.transfers[0]
-	state := t.to.State
-	firstNew := state.Store.Slots() // Nothing else fills the store, so each new key gets the next slot.
-	for end := min(t.next+convertSlots, t.from.store.Slots()); t.next < end; t.next++ {
-		e, known := t.from.store.At(t.next)
-		if !known || !t.to.takes(e) {
-			continue
-		}
-		if !e.Deleted {
-			c.value = t.convert(c.value[:0], e.Value)
-			e.Value = c.value
-		}
-		_ = state.Restore(e, t.from.standing(t.next, e)) // The plan gives the sizes of b.
-		if e.Version.Member == cv.self && e.Version.Time.Compare(t.highest) > 0 {
-			t.highest = e.Version.Time
-		}
+	c.run()
+	step := func(f func()) bool {
+		err := call(func() {
+			if c.ctx.Err() == nil {
+				f()
+			}
+		})
+		return err == nil && c.ctx.Err() == nil
 	}
-	cv.saveFrom(t.to, firstNew)
-	if t.next < t.from.store.Slots() {
+	var stores []*binding
+	if !step(func() { stores = bd.beginConverted(b) }) {
 		return false
 	}
-	cv.endTransfer(b, t)
-	c.transfers = c.transfers[1:]
-	return len(c.transfers) == 0
-}
-
-// saveFrom saves the entries of b in this slot and in all later ones.
-func (cv *converter) saveFrom(b *binding, first crdt.Slot) {
-	slots := make([]crdt.Slot, 0, b.State.Store.Slots()-first)
-	for slot := first; slot < b.State.Store.Slots(); slot++ {
-		slots = append(slots, slot)
-	}
-	cv.save(b, slots)
-}
-
-// endTransfer gives a store that has all its entries the Progress that describes them.
-func (cv *converter) endTransfer(b *binding, t *transfer) {
-	state := t.to.State
-	state.EndRestore()
-	state.Store.Resume(t.from.Progress, state.Busy)
-	if err := cv.hlc.Resume(t.highest, cv.clock.time().UnixNano()); err != nil {
-		cv.log.Warn("the clock was set back since this member wrote the converted entries: the agent follows the clock", "map", b.Name, "error", err)
-	}
-	cv.restored(t.to)
-	if t.to != b {
-		b.counts.sums.Replaced()
-		b.counts.known = true
-		return
-	}
-	was := b.conversion.former.Conversion
-	state.FirstRead.Resume(was.Unstamped)
-	if b.Shape.Evicts() {
-		state.LRU.Cache.ResumeHorizon(was.Horizon)
-	}
-	entries, tombstones := state.Store.Len()
-	cv.log.Info("map converted", "map", b.Name, "entries", entries, "tombstones", tombstones)
-}
-
-// finish does all steps of a conversion at once. It is for the start, when no other map runs yet.
-func (cv *converter) finish(b *binding) {
-	if b.conversion == nil {
-		return
-	}
-	for !cv.step(b) {
-	}
-	cv.end(b)
-}
-
-// end follows the last step. It releases the former stores before the first scan takes its memory.
-// In place, they stay until then, because only they say what the kernel map had.
-func (cv *converter) end(b *binding) {
-	if !b.conversion.inPlace {
-		b.adopting = false
-		delete(cv.former.byName, b.Name)
-	}
-	b.conversion = nil
-}
-
-// convertLate does the steps of a conversion between the iterations of other maps. The kernel map of
-// b is put aside meanwhile, so that nothing reads or changes the partial store by it.
-func (bd *binder) convertLate(ctx context.Context, b *binding) {
-	b.next = b.Kernel
-	b.Kernel = nil
-	b.Stage = feature.Waiting
-	ctx = context.WithoutCancel(ctx) // The end of the event loop ends the work.
-	bd.loop.Go(func() {
-		for done := false; !done; {
-			if bd.loop.Call(ctx, func() { done = b.Stage == feature.Leaving || bd.converter.step(b) }) != nil {
-				return
-			}
-		}
-		_ = bd.loop.WaitUntil(ctx, func() bool {
-			if bd.capture.Reopening() {
+	for _, s := range stores {
+		for first, done := crdt.Slot(0), false; !done; first += convertSlots {
+			if !step(func() { done = bd.saveSlots(s, first) }) {
 				return false
 			}
-			bd.endConversion(ctx, b)
+		}
+	}
+	return step(func() { bd.endConversion(b) })
+}
+
+// beginConverted gives b the result of its conversion, and returns the stores that must be saved.
+func (bd *binder) beginConverted(b *binding) []*binding {
+	c := b.conversion
+	if c.redeclared != 0 {
+		c.kernel.Fields().Redeclare(c.redeclared)
+	}
+	bd.begin(b, c.to, nil)
+	if b.counts != nil {
+		return []*binding{b, b.counts.store}
+	}
+	return []*binding{b}
+}
+
+// saveSlots saves some entries of b from a slot on, and reports whether they were the last ones.
+func (bd *binder) saveSlots(b *binding, first crdt.Slot) (done bool) {
+	end := min(first+convertSlots, b.State.Store.Slots())
+	var slots []crdt.Slot
+	for slot := first; slot < end; slot++ {
+		slots = append(slots, slot)
+	}
+	bd.disk.save(b, slots)
+	return end == b.State.Store.Slots()
+}
+
+// endConversion reports the outcome, and lets the saved state describe b instead of its source. A
+// source that only dates the elements stays until the first scan is over.
+func (bd *binder) endConversion(b *binding) {
+	c := b.conversion
+	switch {
+	case c.from == nil:
+	case c.rewriting != nil:
+		entries, tombstones := b.State.Store.Len()
+		bd.log.Info("map converted", "map", b.Name, "entries", entries, "tombstones", tombstones)
+	case c.to.entries.Earlier != nil:
+		if !c.from.Released && !c.hasConnections {
+			bd.log.Warn("the entries of the map are not converted: the elements of the kernel map stay, and count as older than all writes", "map", b.Name, "why", c.obstacle)
+		}
+		return
+	case c.obstacle != nil && c.converts:
+		bd.refuse(b, c.from, c.obstacle)
+	case c.obstacle != nil:
+		change := c.from.layoutChange(b.Shape, b.fields, b.outline)
+		reportDropped(bd.board, b.Name, "the map has another layout: it starts without its entries", layoutRemedy(b.Name), "why", change)
+	}
+	bd.dropSource(b)
+}
+
+// dropSource forgets the past from which b stems.
+func (bd *binder) dropSource(b *binding) {
+	bd.pasts.drop(b.Name, b.source)
+	b.source = nil
+}
+
+// takeNext ends the conversion of b, and returns the kernel map that was put aside.
+func (b *binding) takeNext() hostmap.Map {
+	b.conversion.cancel()
+	m := b.next
+	b.conversion, b.next = nil, nil
+	return m
+}
+
+// convertAtStart runs the conversion of b at once, because no other map runs yet.
+func (bd *binder) convertAtStart(b *binding) {
+	bd.convert(b, func(f func()) error {
+		f()
+		return nil
+	})
+	bd.begin(b, bd.end(b), b.takeNext())
+}
+
+// convertLate runs the conversion of b beside the iterations of other maps, and then opens b.
+func (bd *binder) convertLate(ctx context.Context, b *binding) {
+	ctx = context.WithoutCancel(ctx) // The end of the event loop ends the work.
+	c := b.conversion
+	bd.loop.Go(func() {
+		running, stop := bd.loop.WithTimeout(ctx, math.MaxInt64)
+		defer stop()
+		context.AfterFunc(running, c.cancel)
+		bd.convert(b, func(f func()) error { return bd.loop.Call(ctx, f) })
+		_ = bd.loop.WaitUntil(ctx, func() bool {
+			switch {
+			case b.Stage == feature.Leaving: // forget takes the kernel map.
+				b.conversion = nil
+			case bd.capture.Reopening():
+				return false
+			default:
+				bd.bindTo(ctx, b, b.takeNext(), nil)
+				bd.disk.writeMeta()
+				bd.capture.renewIfDue(ctx)
+			}
 			return true
 		})
 		bd.hurryImport(ctx, b)
@@ -304,17 +227,8 @@ func (bd *binder) hurryImport(ctx context.Context, b *binding) {
 	})
 }
 
-// endConversion binds the kernel map that was put aside.
-func (bd *binder) endConversion(ctx context.Context, b *binding) {
-	if b.Stage == feature.Leaving { // forget takes the kernel map, and the former map stays.
-		return
-	}
-	// A store that is restored while it is unbound would assume that the map to come has its entries.
-	b.State.Unbind()
-	bd.converter.end(b)
-	bd.disk.writeMeta()
-	m := b.next
-	b.next = nil
-	bd.bindTo(ctx, b, m, nil)
-	bd.capture.renewIfDue(ctx)
+// layoutRemedy says how the entries of a map get into its new layout.
+func layoutRemedy(name string) string {
+	return fmt.Sprintf("unless a member with the new layout has the entries, run 'mapgossip dump %s -o json' on a host with the old layout, or take a backup, "+
+		"and give that file to 'mapgossip load %[1]s FILE' here, which converts it by the names of the struct members", name)
 }

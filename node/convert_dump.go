@@ -4,11 +4,11 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"hash/maphash"
 	"io"
 	"log/slog"
 	"net/url"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
@@ -17,42 +17,59 @@ import (
 	"github.com/mapgossip/mapgossip/internal/operator/inspect"
 	"github.com/mapgossip/mapgossip/internal/reconcile"
 	"github.com/mapgossip/mapgossip/internal/sched/loop"
-	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// Entries that cannot be converted go into a dump in the state directory. Their formerMap stays in
-// the saved state until that file is on the disk, so neither a crash nor a full disk loses them.
+// Entries that cannot be converted go into a dump in the state directory. Their past stays in the
+// saved state until that file is on the disk, so neither a crash nor a full disk loses them. The newest
+// dump of a map always has the same name, and an older one is renamed first.
 
-// formerDump is the file for the entries of a formerMap.
-type formerDump struct {
+// savedDump is the file for the entries of a past.
+type savedDump struct {
 	Map     string `json:"map"`
 	File    string `json:"file"`
-	Written bool   `json:"written,omitempty"`
+	Written bool   `json:"written,omitempty"` // Only releases up to 0.9.0 keep a past after that.
 }
 
-// awaitsDump reports whether the entries of f are yet to be written to a file.
-func (f *formerMap) awaitsDump() bool { return f.Dump.File != "" && !f.Dump.Written && f.store != nil }
+// awaitsDump reports whether the entries of p are yet to be written to a file.
+func (p *past) awaitsDump() bool {
+	return p.Dump.File != "" && !p.Dump.Written && p.entries.Store != nil
+}
 
-// dumpName returns a file name for the entries of a map that is not one of taken. A shell takes it
-// as one word.
-func dumpName(mapName string, taken []string) string {
-	base := fmt.Sprintf("unconverted-%.200s", url.QueryEscape(mapName))
-	name := base + ".json"
+// dumpName returns the name of a map's newest dump. A shell takes it as one word.
+func dumpName(mapName string) string {
+	return fmt.Sprintf("unconverted-%.200s.json", url.QueryEscape(mapName))
+}
+
+// olderDumpName returns a name for the dump in a file that is not one of taken.
+func olderDumpName(file string, taken []string) string {
+	name := file
 	for n := 2; slices.Contains(taken, name); n++ {
-		name = fmt.Sprintf("%s~%d.json", base, n)
+		name = fmt.Sprintf("%s~%d.json", strings.TrimSuffix(file, ".json"), n)
 	}
 	return name
 }
 
+// renameOlder frees a file name. It returns the new name of the file that had it, or "".
+func renameOlder(files disk.Files, file string) (string, error) {
+	names, err := files.Names()
+	if err != nil || !slices.Contains(names, file) {
+		return "", err
+	}
+	older := olderDumpName(file, names)
+	if err := files.Rename(file, older); err != nil {
+		return "", fmt.Errorf("rename %s: %w", file, err)
+	}
+	return older, nil
+}
+
 // dumper writes the dumps, and notices when people remove them. Only the event loop changes its fields.
 type dumper struct {
-	loop   *loop.Loop
-	log    *slog.Logger
-	clock  *clocks
-	maps   *table
-	former *formerMaps
-	disk   *stateDir
-	hlc    *crdt.Clock
+	loop  *loop.Loop
+	log   *slog.Logger
+	clock *clocks
+	maps  *table
+	pasts *pasts
+	disk  *stateDir
 
 	busy    bool
 	failure error // failure says why the latest dump was not written.
@@ -64,11 +81,17 @@ func (d *dumper) maintain(ctx context.Context) {
 	if d.busy || !d.disk.inUse() || d.clock.time().Before(d.retryAt) {
 		return
 	}
-	for _, f := range d.former.byName {
-		if f.awaitsDump() {
-			d.write(ctx, f)
-			return
+	oldest := ""
+	for name, p := range d.pasts.byName {
+		// Under the name of a map, a past is yet to be converted or refused.
+		isDue := p.awaitsDump() && name != p.Dump.Map
+		if isDue && (oldest == "" || p.ClosedAt < d.pasts.byName[oldest].ClosedAt) {
+			oldest = name
 		}
+	}
+	if oldest != "" {
+		d.write(ctx, oldest)
+		return
 	}
 	if slices.ContainsFunc(d.maps.all, func(b *binding) bool { return len(b.sides.Dumps) > 0 }) {
 		d.forgetRemoved(ctx)
@@ -87,23 +110,42 @@ func (d *dumper) inBackground(ctx context.Context, work func(disk.Files) error, 
 	})
 }
 
-func (d *dumper) write(ctx context.Context, f *formerMap) {
-	content := d.contentOf(f)
-	name := f.Dump.File
-	save := func(files disk.Files) error {
-		return files.Save(name, func(w io.Writer) error { return content.writeTo(ctx, w) })
+// write saves the dump of the past with this name, and then forgets that past.
+func (d *dumper) write(ctx context.Context, name string) {
+	p := d.pasts.byName[name]
+	content := contentOf(p)
+	dump := p.Dump
+	older := ""
+	save := func(files disk.Files) (err error) {
+		if older, err = renameOlder(files, dump.File); err != nil {
+			return err
+		}
+		return files.Save(dump.File, func(w io.Writer) error { return content.writeTo(ctx, w) })
 	}
 	d.inBackground(ctx, save, func(err error) {
+		if b := d.maps.byName[dump.Map]; b != nil && older != "" {
+			b.sides.noteRenamed(dump.File, older)
+		}
 		d.failure = err
 		if err != nil {
 			d.retryAt = d.clock.time().Add(repairInterval)
 			return
 		}
-		f.Dump.Written = true
+		d.pasts.drop(name, p)
 		d.disk.writeMeta()
-		d.log.Info("the entries of the former layout are saved", "map", f.Dump.Map, "file", d.disk.dir.PathOf(name))
+		d.log.Info("the entries of the former layout are saved", "map", dump.Map, "file", d.disk.dir.PathOf(dump.File))
 		d.maintain(ctx) // The findings already name the files of the other maps.
 	})
+}
+
+// noteRenamed lists an older dump under its new name. If Dumps has the file only once, that is the
+// newest dump, and the map does not need the older one.
+func (s *sides) noteRenamed(file, older string) {
+	first := slices.Index(s.Dumps, file)
+	if first >= 0 && slices.Contains(s.Dumps[first+1:], file) {
+		s.Dumps = slices.Clone(s.Dumps)
+		s.Dumps[first] = older
+	}
 }
 
 // forgetRemoved ends the findings about the files that are gone.
@@ -126,8 +168,8 @@ func (d *dumper) forgetRemoved(ctx context.Context) {
 
 // isPending reports whether a file is yet to be written.
 func (d *dumper) isPending(file string) bool {
-	for _, f := range d.former.byName {
-		if f.awaitsDump() && f.Dump.File == file {
+	for _, p := range d.pasts.byName {
+		if p.awaitsDump() && p.Dump.File == file {
 			return true
 		}
 	}
@@ -143,19 +185,12 @@ type dumpContent struct {
 	valueBytes int
 }
 
-func (d *dumper) contentOf(f *formerMap) dumpContent {
-	key, value := convert.Layouts(f.Conversion.Types)
-	c := dumpContent{printer: inspect.NewFormer(f.Dump.Map, key, value, f.fields()), store: f.store,
-		isArray: mapwatch.Shape{Type: f.Conversion.MapType}.IsArray(), valueBytes: f.ValueBytes}
-	if f.Counts == nil {
-		return c
+func contentOf(p *past) dumpContent {
+	key, value := convert.Layouts(p.Conversion.Types)
+	c := dumpContent{printer: inspect.NewFormer(p.Dump.Map, key, value, p.Fields), store: p.entries.Store, isArray: p.shape().IsArray(), valueBytes: p.ValueBytes}
+	if p.counts != nil {
+		c.sums = p.counts.sums
 	}
-	columns := make([]int, f.Counters)
-	for i := range columns {
-		columns[i] = i
-	}
-	c.sums = reconcile.NewCounts(f.KeyBytes, f.Counters, d.former.self, d.hlc, maphash.MakeSeed())
-	c.sums.Inherit(f.Counts.store, f.Counts.Progress.Floor, columns)
 	return c
 }
 

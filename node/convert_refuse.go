@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/mapgossip/mapgossip/internal/field/convert"
 	"github.com/mapgossip/mapgossip/internal/field/schema"
+	"github.com/mapgossip/mapgossip/internal/reconcile"
 	"github.com/mapgossip/mapgossip/internal/text/phrase"
 	"github.com/mapgossip/mapgossip/internal/text/private"
 	"github.com/mapgossip/mapgossip/node/status"
@@ -17,48 +17,40 @@ import (
 // A map whose entries cannot be converted starts empty, and stays in service. Its deletes hold, its
 // former entries go into a dump (convert_dump.go), and a roll-out waits until the map is complete.
 
-// refuse leaves b without the entries of f. why is a clause.
-func (cv *converter) refuse(b *binding, f *formerMap, why error) {
-	cv.carryTombstones(b, f)
-	if f.isEmpty() {
+// refuse notes that b is without the entries of p, and keeps those for a dump. why is a clause.
+func (bd *binder) refuse(b *binding, p *past, why error) {
+	if p.isEmpty() {
 		return
 	}
-	cv.log.Warn("map has another layout, and its entries cannot be converted: it starts without them", "map", b.Name, "why", private.Reveal(why))
-	if f.Dump.File == "" { // Otherwise an earlier run has refused the same entries.
-		// A complete store has all that an earlier dump had to give, and old connections have ended.
-		if !f.Conversion.Incomplete || b.sides.hasConnections {
-			f.Conversion.Dumps = nil
-		}
-		f.Dump = formerDump{Map: b.Name, File: dumpName(b.Name, f.Conversion.Dumps)}
-		f.Conversion.Dumps = append(slices.Clone(f.Conversion.Dumps), f.Dump.File)
+	bd.log.Warn("map has another layout, and its entries cannot be converted: it starts without them", "map", b.Name, "why", private.Reveal(why))
+	// A complete store has all that an earlier dump had to give, and old connections have ended.
+	if !b.sides.Incomplete || b.sides.hasConnections {
+		b.sides.Dumps = nil
 	}
-	b.sides.Dumps = f.Conversion.Dumps
+	p.Dump = savedDump{Map: b.Name, File: dumpName(b.Name)}
+	bd.pasts.setAside(p)
+	b.sides.Dumps = append(slices.Clone(b.sides.Dumps), p.Dump.File)
 	b.sides.completeness = completeness{Incomplete: true, Refusal: private.Reveal(why), PublicRefusal: why.Error()}
+	reconcile.MarkRefused(b.State.Store, p.Progress.Origin+1)
 }
 
-// isEmpty reports whether f has neither entries nor sums.
-func (f *formerMap) isEmpty() bool {
-	entries, _ := f.store.Len()
-	if f.Counts == nil {
+// doubtConversion stops a roll-out because converted entries have replaced values that the loader
+// seems to have migrated. Only the operator knows which of the two are right.
+func (bd *binder) doubtConversion(b *binding) {
+	const why = "the loader had written other values, and may have migrated them"
+	bd.log.Warn("the converted entries have replaced values of the loader", "map", b.Name, "why", why)
+	b.sides.completeness = completeness{Incomplete: true, Migrated: true, Refusal: why, PublicRefusal: why}
+	reconcile.MarkRefused(b.State.Store, 1)
+}
+
+// isEmpty reports whether p has neither entries nor sums.
+func (p *past) isEmpty() bool {
+	entries, _ := p.entries.Store.Len()
+	if p.counts == nil {
 		return entries == 0
 	}
-	shares, _ := f.Counts.store.Len()
+	shares, _ := p.counts.sums.Map.Store.Len()
 	return entries+shares == 0
-}
-
-// carryTombstones gives b the deletes of f, which have no value that needs a conversion. b takes them
-// as it would from a member: its Progress must claim none of the entries that are left out.
-func (cv *converter) carryTombstones(b *binding, f *formerMap) {
-	if !b.sides.convertible || !convert.SameKey(f.layout(), b.layout()) {
-		return
-	}
-	now := cv.clock.now()
-	for e := range f.store.All() {
-		if e.Deleted && b.takes(e) && e.Version.Time.Wall > f.Progress.Floor {
-			_, _, _ = b.State.Receive(e, cv.self, false, now) // An empty store takes each key of its size.
-		}
-	}
-	cv.saveFrom(b, 0)
 }
 
 // cause returns the clause that says why the entries were not converted.
@@ -74,14 +66,23 @@ func (n *Node) unconverted(b *binding) (list status.Findings) {
 	}
 	const orAccept = ". To accept the map as it is, set convert=off. Until then, a roll-out waits here"
 	switch lacks := n.progress.lacksOtherSide(b); {
+	case lacks && b.sides.Migrated:
+		add(status.BlocksRollout, fmt.Sprintf("the converted entries of its former layout have replaced the elements, but %v", b.sides.cause()),
+			"if the loader migrates the values, give this host the old program again, set convert=off on all hosts, and repeat the upgrade"+orAccept)
 	case lacks && b.sides.Refusal != "":
 		add(status.BlocksRollout, fmt.Sprintf("the entries of its former layout were not converted, because %v", b.sides.cause()), n.dumper.remedy(b)+orAccept)
+	case lacks && reconcile.AwaitsOperator(b.State.Store):
+		add(status.BlocksRollout, "another member has not converted the entries of a former layout", "'mapgossip status' there has the remedy"+orAccept)
 	case lacks:
 		add(status.BlocksRollout, "only members with another layout have got its entries",
 			fmt.Sprintf("give one of them this layout, or run '%s' here with a dump of theirs", b.loadCommand("FILE"))+orAccept)
 	case len(b.sides.Dumps) > 0:
-		add(0, "this host has entries of a former layout that were not converted", "if the map needs them, "+n.dumper.remedy(b)+
-			". If all writes were made with the old layout, add --replace, which also repeats their deletes and sums. Otherwise remove the file")
+		replace := "" // Of several dumps, each would delete the entries of the others.
+		if len(b.sides.Dumps) == 1 {
+			replace = ". If all writes were made with the layout of that file, add --replace, which also repeats their deletes and sums"
+		}
+		add(0, "this host has entries of a former layout that were not converted",
+			"if the map needs them, "+n.dumper.remedy(b)+replace+". Otherwise remove what is saved")
 	}
 	return list
 }
@@ -93,7 +94,7 @@ func (d *dumper) remedy(b *binding) string {
 		return fmt.Sprintf("run '%s' here with a backup, or with %s", b.loadCommand("FILE"), fromOldHost)
 	}
 	var commands []string
-	for _, file := range b.sides.Dumps {
+	for _, file := range slices.Compact(slices.Clone(b.sides.Dumps)) {
 		commands = append(commands, "'"+b.loadCommand(d.disk.dir.PathOf(file))+"'")
 	}
 	load := "run " + strings.Join(commands, " and ")
@@ -116,11 +117,23 @@ func (b *binding) loadCommand(file string) string {
 	return command + " --counters"
 }
 
-// noteLoad records that a load has given b the entries that it is meant to have.
-func (b *binding) noteLoad() (changed bool) {
-	changed = b.sides.Incomplete || len(b.sides.Dumps) > 0
+// noteLoad records that a load has filled b. ofFormerLayout says that the file was a dump of another
+// layout. Only that can stand for the entries that a member has refused to convert.
+func (b *binding) noteLoad(ofFormerLayout bool) (changed bool) {
+	awaits := reconcile.AwaitsOperator(b.State.Store)
+	if !ofFormerLayout {
+		changed = b.sides.Incomplete && !awaits
+		if changed {
+			b.setComplete()
+		}
+		return changed
+	}
+	changed = awaits || b.sides.Incomplete || len(b.sides.Dumps) > 0
 	if changed {
+		reconcile.MarkCarriedOver(b.State.Store)
 		b.setComplete()
+	}
+	if len(b.sides.Dumps) == 1 { // Of several dumps, it is unknown which one was loaded.
 		b.sides.Dumps = nil
 	}
 	return changed

@@ -111,6 +111,7 @@ func TestRefusalConvertsNoEntry(t *testing.T) {
 		}
 		h.wantInService(false, "value.tenant is a number which does not fit")
 		h.Reconfigure(t, func(c *node.Config) { c.Maps[0].Convert = "off" })
+		nodetest.Pass(noticed)
 		h.wantInService(true, "")
 	})
 }
@@ -181,14 +182,50 @@ func TestRefusalKeepsDumpThatNobodyHasLoaded(t *testing.T) {
 		nodetest.Pass(noticed)
 		h.upgrade(oldStruct)
 		h.wantInService(false, "unconverted-flows~2.json")
-		h.loadDump(dumpFile, "tenant", node.LoadOptions{})
+		h.loadDump("unconverted-flows~2.json", "tenant", node.LoadOptions{})
+		h.wantInService(true, "unconverted-flows~2.json") // The agent does not know which file was loaded.
+		if s, _ := h.Status(t.Context()); strings.Contains(strings.Join(s.Findings.Lines(), ""), "--replace") {
+			t.Error("the status advises to replace the entries by one of two dumps")
+		}
 		wantColumn(t, "tenant", map[int]uint64{1: 7}, h)
+		if newest := string(h.Disk.Files()[dumpFile]); !strings.Contains(newest, "customer") {
+			t.Errorf("the newest dump has %s", newest)
+		}
 
-		// After a load, the next refusal takes the first name again.
+		// A dump that was loaded stays, too.
 		h.upgrade(renamedStruct)
-		if got := h.dumps(); len(got) != 2 {
+		if got := h.dumps(); len(got) != 3 {
 			t.Errorf("the state directory has %q", got)
 		}
+	})
+}
+
+// Only a dump of the former layout stands for the entries that a member has refused to convert.
+func TestOnlySavedDumpCompletesRefusal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		rig := nodetest.New(t, 1, nodetest.LAN)
+		a := prepareConverting(rig, 0, oldStruct)
+		a.Up()
+		a.setTenant(1, 7)
+		nodetest.Pass(noticed)
+		a.upgrade(renamedStruct)
+		if _, err := a.Load(t.Context(), "flows", strings.NewReader("5\n"), node.LoadOptions{Value: "customer=5"}); err != nil {
+			t.Fatal(err)
+		}
+		b := prepareConverting(rig, 1, renamedStruct)
+		b.Up()
+		nodetest.Pass(3 * noticed)
+		a.wantInService(false, "were not converted")
+		b.wantInService(false, "another member has not converted")
+
+		dump := bytes.ReplaceAll(a.Disk.Files()[dumpFile], []byte("tenant"), []byte("customer"))
+		if _, err := b.Load(t.Context(), "flows", bytes.NewReader(dump), node.LoadOptions{}); err != nil {
+			t.Fatal(err)
+		}
+		nodetest.Pass(3 * noticed)
+		wantColumn(t, "customer", map[int]uint64{1: 7, 5: 5}, a, b)
+		a.wantInService(true, dumpFile)
+		b.wantInService(true, "")
 	})
 }
 

@@ -7,6 +7,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/field/convert"
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/reconcile"
 )
 
 // While the members have different layouts of a map, each side keeps its
@@ -37,19 +38,24 @@ type completeness struct {
 	Refusal string `json:"refusal,omitempty"`
 	// PublicRefusal says the same without them. Release 0.8.0 has not saved it.
 	PublicRefusal string `json:"public_refusal,omitempty"`
-	// Awaits means that the store began empty beside an older one of another layout, which had entries.
+	// Migrated means that the entries were converted after all, over values that a loader seems to
+	// have migrated.
+	Migrated bool `json:"migrated,omitempty"`
+	// Awaits means that the store began empty beside an older one of another layout, which had entries,
+	// or beside a store that waits for such entries.
 	Awaits bool `json:"awaits,omitempty"`
 }
 
 // savedConversion is what a later conversion must know about a map, besides its stores.
 type savedConversion struct {
 	completeness
-	Dumps   []string `json:"dumps,omitempty"`
-	Apart   bool     `json:"apart,omitempty"`
-	Types   string   `json:"types,omitempty"`
-	MapType string   `json:"map_type,omitempty"`
-	Added   []byte   `json:"added,omitempty"` // Added is set until the first scan is over, see FirstRead.TakeAdded.
-	// These are as in mapMeta, which a formerMap does not keep.
+	Dumps               []string `json:"dumps,omitempty"`
+	Apart               bool     `json:"apart,omitempty"`
+	Types               string   `json:"types,omitempty"`
+	reconcile.Converted          // Converted is set until the first scan is over.
+
+	// Releases up to 0.9.0 wrote these, and a droppedMap has them nowhere else.
+	MapType     string           `json:"map_type,omitempty"`
 	Unstamped   []crdt.Timestamp `json:"unstamped,omitempty"`
 	Horizon     int64            `json:"horizon,omitempty"`
 	EvictedNone bool             `json:"evicted_none,omitempty"`
@@ -57,29 +63,25 @@ type savedConversion struct {
 
 func (b *binding) converts() bool { return option.Converts(b.MapOptions) }
 
-// describeSides records what a conversion must know about the options and the kernel map.
-func (b *binding) describeSides(configured option.Set) {
+// resumeSides takes over what the past of b knew. A kernel map has the later types.
+func (b *binding) resumeSides(was savedConversion, configured option.Set) {
+	store := b.State.Store
 	if !b.converts() {
 		b.sides = sides{}
+		if was.Refusal != "" || was.Awaits { // The operator accepts the map as it is.
+			reconcile.MarkCarriedOver(store)
+		}
 		return
 	}
-	b.sides.hasConnections = configured.IsConnectionTable(&b.Parsed)
-	b.sides.convertible = !b.sides.hasConnections && !option.HasCopies(b.MapConfig)
+	s := &b.sides
+	s.completeness, s.Dumps, s.apart, s.types = was.completeness, was.Dumps, was.Apart, was.Types
+	s.hasConnections = configured.IsConnectionTable(&b.Parsed)
+	s.convertible = !s.hasConnections && !option.HasCopies(b.MapConfig)
 	if b.Kernel != nil {
-		b.sides.types = convert.Types(b.Kernel.Layouts())
+		s.types = convert.Types(b.Kernel.Layouts())
 	}
-}
-
-// resumeSides takes over what an earlier run or a former map knew. A kernel map has the later types.
-func (b *binding) resumeSides(was savedConversion) {
-	if !b.converts() {
-		return
-	}
-	b.sides.completeness = was.completeness
-	b.sides.Dumps = was.Dumps
-	b.sides.apart = was.Apart
-	if b.Kernel == nil {
-		b.sides.types = was.Types
+	if s.Refusal != "" && !reconcile.IsComplete(store) && !reconcile.AwaitsOperator(store) {
+		reconcile.MarkRefused(store, store.Progress().Report().Origin)
 	}
 }
 
@@ -88,8 +90,7 @@ func (b *binding) savedConversion() savedConversion {
 	if !b.converts() {
 		return savedConversion{}
 	}
-	return savedConversion{completeness: b.sides.completeness, Dumps: b.sides.Dumps, Apart: b.sides.apart, Types: b.sides.types, MapType: b.Shape.Type, Added: b.State.FirstRead.Added(),
-		Unstamped: b.State.FirstRead.Pending(), Horizon: b.State.LRU.Cache.Horizon(), EvictedNone: b.State.Backlog.Evicted() == 0}
+	return savedConversion{completeness: b.sides.completeness, Dumps: b.sides.Dumps, Apart: b.sides.apart, Types: b.sides.types, Converted: b.State.FirstRead.Expected()}
 }
 
 // reviewSides notes whether a member has another layout of b, and whether the store is complete.
@@ -103,12 +104,16 @@ func (pr *progress) reviewSides(b *binding, now int64) {
 		s.apartAt = now
 	}
 	s.apart = pr.holdsTombstones(b, now)
-	if b.State.IsComplete() || !s.Incomplete {
+	if reconcile.IsComplete(b.State.Store) || !s.Incomplete {
 		b.setComplete()
 		return
 	}
 	filled, _ := pr.cluster.Filled(b.Name) // Once this is true, the layouts of the members are known.
 	if !filled || s.Refusal != "" || s.Awaits {
+		return
+	}
+	if reconcile.AwaitsOperator(b.State.Store) {
+		s.Awaits = true
 		return
 	}
 	switch pr.olderSide(b) {
@@ -144,10 +149,10 @@ func (pr *progress) olderSide(b *binding) (side gossip.OlderSide) {
 // connections anew, and a copy of an old one does not serve them.
 func (pr *progress) lacksOtherSide(b *binding) bool {
 	s := &b.sides
-	if !s.Incomplete || s.hasConnections || b.State.IsComplete() {
+	if !s.Incomplete || s.hasConnections || reconcile.IsComplete(b.State.Store) {
 		return false
 	}
-	if s.Refusal != "" || s.Awaits {
+	if s.Refusal != "" || s.Awaits || reconcile.AwaitsOperator(b.State.Store) {
 		return true
 	}
 	filled, _ := pr.cluster.Filled(b.Name)
@@ -156,9 +161,7 @@ func (pr *progress) lacksOtherSide(b *binding) bool {
 
 func (b *binding) setComplete() {
 	b.sides.completeness = completeness{}
-	if !b.State.IsComplete() {
-		b.State.MarkComplete()
-	}
+	reconcile.MarkFounded(b.State.Store)
 }
 
 // holdsTombstones reports whether the tombstones of b must stay for hosts of another layout. That

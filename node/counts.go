@@ -80,15 +80,7 @@ func (bd *binder) addCounts(b *binding, counters int) {
 		fields: b.fields, outline: b.outline, capture: capture{index: -1}, entries: bd.entriesName(c)}
 	bd.maps.byName[c.Name], b.counts = store, &counts{of: b, store: store, sums: sums}
 	bd.maps.counts[&b.Map] = b.counts
-	b.counts.bind()
-	// formerMaps knows better if it has the map's saved state.
-	switch t := b.Translation(); {
-	case t == nil: // The kernel map of the earlier run is gone.
-		sums.Replaced()
-	case t.KeepsNotes():
-		noted, hasNotes := t.Noted()
-		sums.SetProvenanceByNotes(noted, hasNotes, reconcile.Loader(b.Loader))
-	}
+	sums.Map.Store.Progress().Begin(bd.clock.time().UnixNano())
 }
 
 // bind ties the counts to the current kernel map, which has the ID under which this host's share of
@@ -118,22 +110,6 @@ func (c *counts) numbers() int {
 		return 0
 	}
 	return c.store.Shape.ValueBytes / 8
-}
-
-// provenance returns what the next run must know about numbers that this run has not judged yet.
-func (c *counts) provenance() []reconcile.Provenance {
-	if c == nil {
-		return nil
-	}
-	return c.sums.Provenance()
-}
-
-// detachedSince returns detachedAt.
-func (c *counts) detachedSince() int64 {
-	if c == nil {
-		return 0
-	}
-	return c.detachedAt
 }
 
 // missingSums returns how many elements of the kernel map may still lack their sums.
@@ -175,14 +151,9 @@ func (x *countsFeature) Subscribe(on *feature.Hooks) {
 			x.step(c)
 		}
 	})
-	on.Rebound.Add(func(m *feature.Map) {
+	on.Begun.Add(func(m *feature.Map) {
 		if c := x.maps.counts[m]; c != nil {
 			c.bind()
-		}
-	})
-	on.Imported.Add(func(m *feature.Map) {
-		if c := x.maps.counts[m]; c != nil {
-			x.execute(c.store) // Inherited counts must be on disk before the map's description.
 		}
 	})
 	on.Imported.Add(x.voidNotes)
@@ -475,11 +446,13 @@ func (c *counts) hasNoEntry(element []byte) bool {
 }
 
 // Entryless returns a synthetic entry for each array element that has counts but no entry of its own.
-func (c *counts) Entryless() (copies []reconcile.Copy) {
+// It takes one step of w.
+func (c *counts) Entryless(w *reconcile.Walk) (copies []reconcile.Copy) {
 	if c == nil || !c.of.Shape.IsArray() {
+		w.Done = true
 		return nil
 	}
-	for element := range c.sums.Elements() {
+	for element := range c.sums.NextElements(w) {
 		if c.hasNoEntry(element) {
 			copies = append(copies, c.copyOf(slices.Clone(element)))
 		}

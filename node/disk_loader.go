@@ -11,12 +11,14 @@ import (
 // under a name of their own. A tombstone takes a key out. Releases up to 0.8.0 ignore that name, and
 // drop its entries with their next snapshot.
 
+const loaderSuffix = " loader"
+
 // loaderKeysLimit is how many keys of a map's loader one iteration saves. If the agent is killed before
 // it has saved the others, the next run only fails to report that the loader omits them.
 const loaderKeysLimit = 256 << 10
 
 // loaderEntries returns the name under which the keys of the map's loader are saved.
-func (b *binding) loaderEntries() string { return b.entries + " loader" }
+func (b *binding) loaderEntries() string { return b.entries + loaderSuffix }
 
 // loaderEntry returns the entry that says whether the key in a slot is the loader's.
 func (d *stateDir) loaderEntry(b *binding, slot crdt.Slot) (_ crdt.Entry, known bool) {
@@ -42,17 +44,16 @@ func (d *stateDir) appendLoaderKeys(b *binding) {
 	}
 }
 
-// restoreLoaderKeys gives a map the keys that its loader had written in the earlier run.
-func (d *stateDir) restoreLoaderKeys(b *binding, was mapMeta, saved *state.Saved) {
-	keys := func(yield func([]byte) bool) {
-		for e := range saved.Drain(b.loaderEntries()) {
-			d.loaderTime = max(d.loaderTime, e.Version.Time.Wall)
-			if !e.Deleted && len(e.Key) == was.KeyBytes && !yield(e.Key) {
-				return
-			}
+// readLoaderKeys gives a past that has its entries the keys that its loader had written.
+func (d *stateDir) readLoaderKeys(p *past, saved *state.Saved) {
+	for e := range saved.Drain(*p.Entries + loaderSuffix) {
+		d.loaderTime = max(d.loaderTime, e.Version.Time.Wall)
+		if e.Deleted {
+			continue
+		}
+		slot, known := p.entries.Store.Find(e.Key)
+		if entry, _ := p.entries.Store.At(slot); known && !entry.Deleted {
+			p.entries.AddLoaderKey(slot, true)
 		}
 	}
-	// A map that is not open yet has the ID of the kernel map that it waits for.
-	same := was.kernelMap() == kernelMapID{d.boot(), b.Shape.ID}
-	b.State.Loader.Resume(keys, same)
 }

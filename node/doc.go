@@ -154,10 +154,10 @@
 // With Config.CapturePins, a record stays in the kernel's ring until its change is on disk. The
 // next run reads the ring before its first scan, see restart_replay.go in package reconcile.
 //
-// If the kernel map is still the same, programs made all differences while the Node was
-// down. These changes get their versions at the start. Any other kernel map, after a reboot
-// or from a new loader, is filled from the entries. If the state is lost, the contents
-// of the kernel map lose to everything that the cluster knows.
+// Each map begins from a past, see begin.go. If that past proves what the kernel map had, programs
+// have made all differences since, and these changes get their versions in the first scan. Any other
+// kernel map, as after a reboot or from a new loader, is filled from the entries. If the state is lost,
+// the contents of the kernel map lose to everything that the cluster knows.
 //
 // # Time
 //

@@ -66,6 +66,9 @@ func (hd *hostDrift) followNames() {
 	checkable := !importing && len(named) > 0
 	confirmed := checkable && !(interfaces && hd.view.Moved())
 	for _, b := range hd.maps.all {
+		if renamed && b.Kernel == nil && strings.Contains(b.fields, string(schema.Interface)) {
+			b.was.Boot = "" // The elements of a closed map keep their old indexes.
+		}
 		if named[b] == nil {
 			continue
 		}

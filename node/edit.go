@@ -106,7 +106,7 @@ func (n *Node) Load(ctx context.Context, mapName string, file io.Reader, o LoadO
 		_ = n.maps.withMap(ctx, mapName, func(b *binding) error { // The map may be gone by now.
 			n.lists.noteLoad(&b.Map, n.clock.time(), refused)
 			hasFilled := !refused && !o.Delete && b.Stage == feature.Live
-			if hasFilled && b.noteLoad() {
+			if hasFilled && b.noteLoad(m.LoadedFormerLayout) {
 				n.disk.writeMeta()
 			}
 			return nil

@@ -42,18 +42,17 @@ type loaderStart struct {
 func (f *firstReads) Subscribe(on *feature.Hooks) {
 	f.reports = make(map[*feature.Map]status.FirstRead)
 	f.starts = make(map[*feature.Map]*loaderStart)
-	on.Added.Add(func(m *feature.Map) {
-		if b := f.maps.bindingOf(m); b.counts != nil || b.sides.hasConnections {
-			m.State.Loader.Ignore()
-		}
-	})
 	on.Removed.Add(func(m *feature.Map) {
 		delete(f.reports, m)
 		delete(f.starts, m)
 	})
-	// The report about a kernel map ends when a loader replaces that map.
-	on.Rebound.Add(func(m *feature.Map) {
-		f.host.Board.Clear(status.CodeFirstRead, m.Name)
+	on.Begun.Add(func(m *feature.Map) {
+		if b := f.maps.bindingOf(m); b.counts != nil || b.sides.hasConnections {
+			m.State.Loader.Ignore()
+		}
+		if m.State.Loader.Starting() { // The report about a kernel map ends when a loader replaces that map.
+			f.host.Board.Clear(status.CodeFirstRead, m.Name)
+		}
 		delete(f.starts, m)
 	})
 	on.Maintain.Add(f.maintain)

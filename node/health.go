@@ -80,6 +80,9 @@ func (h *health) fault(b *binding) error {
 	if b.isDetached() {
 		return fmt.Errorf("%w; the agent still replicates the kernel map that was there", b.gone)
 	}
+	if b.next != nil && b.next.Shape().ID == b.Shape.ID { // The kernel map stays, and only gets other fields.
+		return nil
+	}
 	if err := cmp.Or(b.gone, b.refusal); err != nil {
 		return err
 	}

@@ -54,7 +54,7 @@ func (bd *binder) openAgain(c option.Parsed) {
 		bd.maps.absent = append(bd.maps.absent, absentMap{c, fmt.Errorf("%w; %w", err, errWaiting)})
 		return
 	}
-	bd.addMap(c, m.Shape(), m)
+	bd.addMap(c, m)
 }
 
 // saveLineages writes a change of the lineages at once, because the agent may be killed together

@@ -36,6 +36,7 @@ type matcher struct {
 	opener      *hostmap.Opener
 	self        string
 	forgetAfter time.Duration
+	release     func(b *binding, why error) // See binder.release.
 
 	found   patterns
 	skipped atomic.Pointer[[]status.LeftOut] // see Node.LeftOut
@@ -63,7 +64,7 @@ func (mt *matcher) unmatched() (targets []string) {
 }
 
 // checkOuters returns an error for each pattern PIN/* whose PIN is a map of maps, unless its options
-// say that the inner maps are one. It lets a start or a reload fail before a map is bound. If the
+// say that the inner maps are one, and suit them. It lets a start or a reload fail before a map is bound. If the
 // outer map comes later, hostmap.Opener.Open refuses it then.
 func (mt *matcher) checkOuters(configured option.Set) error {
 	var faults []error
@@ -75,7 +76,7 @@ func (mt *matcher) checkOuters(configured option.Set) error {
 		if err != nil { // The pattern skips the map, and says why.
 			continue
 		}
-		if err := option.InnerFault(m); err != nil {
+		if err := cmp.Or(option.InnerFault(m), option.CopiesFault(m)); err != nil {
 			faults = append(faults, fmt.Errorf("map %s: %w: %w", m.Name, ErrConfig, err))
 		}
 	}
@@ -335,7 +336,7 @@ func (x *expansion) movedAway(c option.Parsed, at map[string]mapwatch.Descriptio
 		shared := slices.ContainsFunc(b.State.Store.Progress().Report().Marks, func(m crdt.Mark) bool { return m.Member != mt.self && m.Seen > 0 })
 		if !mt.othersHave(c.Name) && !(alone && shared) {
 			mt.log.Info("the pin of a map has another name now", "map", c.Name, "pin", pin)
-			b.release(errWaiting, 0)
+			mt.release(b, errWaiting)
 			b.capture.validFrom = ignoreAll
 			delete(x.taken, id)
 			delete(x.found.bound, c.Name)

@@ -63,9 +63,8 @@ type progress struct {
 	forgetful      bool // forgetful means that this member is stopping, and is expected back without its state.
 }
 
-// resume restores the watermark that the earlier run published for a map, so that this run gives no change an older timestamp.
+// resume restores the watermark that a map's past has published, so that this run gives no change an older timestamp.
 func (pr *progress) resume(b *binding) {
-	b.resumed = true
 	pr.promise = max(pr.promise, b.State.Store.Progress().Has(pr.self))
 	b.State.Stamps.SetWatermark(pr.promise)
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/reconcile"
 	"github.com/mapgossip/mapgossip/internal/sys/parsecache"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/node/internal/lifetime"
@@ -142,7 +143,7 @@ func (bd *binder) reload(ctx context.Context, c Config, maps option.Set) error {
 	bd.setTargets(ctx, bd.patterns.expand(maps, taken))
 	for _, b := range bd.maps.all {
 		if _, wanted := bd.maps.target(b.Name); !wanted {
-			bd.former.add(b) // The agent may be killed during the handover.
+			b.released = true
 		}
 	}
 	bd.proofs.forgetRemoved()
@@ -150,6 +151,7 @@ func (bd *binder) reload(ctx context.Context, c Config, maps option.Set) error {
 	for _, f := range bd.on.Reloaded {
 		f(ctx)
 	}
+	bd.disk.writeMeta() // The next run must know under which options programs have changed the maps.
 	bd.proofs.analyzeDue()
 	bd.importDue(ctx)
 	return nil
@@ -244,62 +246,44 @@ func (bd *binder) setTargets(ctx context.Context, targets option.Set) {
 
 // reconfigure gives a map another target or other options.
 func (bd *binder) reconfigure(ctx context.Context, b *binding, c option.Parsed) {
-	if b.conversion != nil && !b.SameMap(c) { // The former map stays, so the conversion begins again.
+	if b.conversion != nil && !b.Equal(c) { // Its source stays, so the conversion begins again.
 		bd.drop(ctx, b, errors.New("the map has got another configuration during its conversion"))
 		return
 	}
-	b.State.SetOptions(bd.rules(&c)) // they also depend on other maps
 	if b.Equal(c) {
+		b.State.SetOptions(bd.rules(&c)) // They also depend on other maps.
 		return
 	}
 	bd.log.Info("map has another configuration", "map", b.Name, "target", c.Target)
-	before, waited := b.Parsed, b.State.Standby.On()
-	if before.Apply != ApplyTakeover && c.Apply == ApplyTakeover && !slices.ContainsFunc(bd.maps.all, func(b *binding) bool { return b.State.Standby.On() }) {
+	p := bd.end(b)
+	if b.Apply != ApplyTakeover && c.Apply == ApplyTakeover && !slices.ContainsFunc(bd.maps.all, func(b *binding) bool { return b.State.Standby.On() }) {
 		bd.maps.roles = bd.maps.roles.give(b.Name, RoleActive) // this host carries the traffic
 		bd.maps.roles.Boot = bd.kernel.Boot()
-		bd.disk.writeMeta()
 	}
+	sameMap := b.SameMap(c) && bd.opener.Fits(c, b.Shape, bd.maps.configured) == nil // Reload checks no pattern.
 	b.Parsed = c
-	b.describeSides(bd.maps.configured)
 	clear(bd.maps.families)
-	bd.on.SelectKeys(&b.Map)
-	bd.assignRole(b)
-	same := before.SameMap(c)
-	if !same {
+	if !sameMap {
 		for _, f := range bd.on.Redefined {
 			f(&b.Map)
 		}
 	}
-	if !same || before.Direction != c.Direction || before.Events != c.Events || before.Evict != c.Evict || waited && !b.State.Standby.On() {
-		bd.reread(b, &before)
+	b.retryAt = 0
+	if sameMap || b.Kernel == nil {
+		bd.begin(b, p, b.Kernel)
+	} else {
+		bd.reopen(ctx, b, p)
 	}
-	if b.Kernel == nil {
-		b.retryAt = 0
-	} else if !same {
-		bd.reopen(ctx, b)
-	}
-}
-
-// reread schedules a new initial scan of the kernel map, after the options of b have changed. before has the old options.
-func (bd *binder) reread(b *binding, before *option.Parsed) {
-	imported := b.Stage == feature.Live
-	if imported {
-		saved := b.meta(bd.kernel.Boot()) // If the agent stops before the scan ends, the next run must recognize the kernel map.
-		saved.Configured, saved.Types = before.Fields, before.Types
-		b.saved, b.Stage = &saved, feature.Bound
-	}
-	b.scan.EndScans()
-	b.Scans.Count = 0
-	b.State.Reconfigured(bd.rules(before), imported, bd.clock.now())
-	if keepsKeys(before.MapConfig) && !keepsKeys(b.MapConfig) {
-		b.State.FirstRead.Release()
+	if isHold(b.gone) { // The new options may end the hold.
+		m, err := bd.opener.Open(c)
+		bd.bindTo(ctx, b, m, err)
 	}
 }
 
 // reopen closes the kernel map of b, and opens the target with the present options. After an error, bindDue tries again.
-func (bd *binder) reopen(ctx context.Context, b *binding) {
+func (bd *binder) reopen(ctx context.Context, b *binding, p *past) {
 	id, validFrom, drained := b.Shape.ID, b.capture.validFrom, b.scan.Drained
-	b.release(errWaiting, 0)
+	bd.close(b, p, errWaiting)
 	b.capture.validFrom = ignoreAll
 	m, err := bd.opener.Open(b.Parsed)
 	bd.bindTo(ctx, b, m, err)
@@ -314,6 +298,9 @@ func (bd *binder) drop(ctx context.Context, b *binding, why error) {
 	readable := b.Stage == feature.Live
 	wasRead := b.next != nil && b.lastRead == lastReadDone // Another read would delete what a loader has emptied.
 	b.Stage, b.gone = feature.Leaving, why
+	if b.conversion != nil {
+		b.conversion.cancel()
+	}
 	bd.reportLacking()
 	bd.log.Info("map is no longer replicated here", "map", b.Name, "why", why)
 	ctx = context.WithoutCancel(ctx) // of Reload's caller; the end of the loop ends all that follows
@@ -331,7 +318,7 @@ func (bd *binder) drop(ctx context.Context, b *binding, why error) {
 		}
 		handOver, cancel := bd.loop.WithTimeout(ctx, dropTimeout)
 		defer cancel()
-		if bd.loop.WaitUntil(ctx, func() bool { return b.announcement != announcing }) != nil {
+		if bd.loop.WaitUntil(ctx, func() bool { return b.announcement != announcing && b.conversion == nil }) != nil {
 			return
 		}
 		if err := bd.dropFromCluster(handOver, b); err != nil {
@@ -361,27 +348,38 @@ func (bd *binder) dropFromCluster(ctx context.Context, b *binding) error {
 // anew: to b.next, or as a map that comes late.
 func (bd *binder) forget(ctx context.Context, b *binding) {
 	c, wanted := bd.maps.target(b.Name)
-	bd.former.forgotten(b, wanted)
+	bd.keepPast(b, wanted)
 	bd.removeBinding(b)
-	replaced := b.next != nil && b.next.Shape().ID != b.Shape.ID // If only the fields have changed, the kernel map keeps its elements.
-	if wanted && replaced && !option.Converts(c.MapOptions) {
-		reportDropped(bd.board, b.Name, "the map has another layout: it starts without its entries", layoutRemedy(b.Name), "why", b.gone)
-	}
-	switch {
-	case wanted && b.next != nil && b.SameMap(c):
-		next := bd.addLate(ctx, c, b.next)
-		next.since = bd.clock.time().UnixNano()
-	case wanted && isHold(b.gone) && b.Equal(c):
-		bd.maps.absent = append(bd.maps.absent, absentMap{c, b.gone})
-	case wanted:
-		bd.maps.absent = append(bd.maps.absent, absentMap{c, errWaiting})
-		fallthrough
-	default:
+	if wanted && b.next != nil && b.SameMap(c) {
+		bd.addLate(ctx, c, b.next)
+	} else {
 		if b.next != nil {
 			b.next.Close()
 		}
+		if wanted {
+			bd.maps.absent = append(bd.maps.absent, absentMap{c, errWaiting})
+			bd.openAbsent(ctx) // The host is not ready meanwhile.
+		}
 	}
 	bd.disk.writeMeta()
+}
+
+// keepPast ends a map that has been handed over. wanted says whether a map of that name is still configured.
+func (bd *binder) keepPast(b *binding, wanted bool) {
+	p := bd.end(b)
+	if b.Kernel != nil { // The Node has not followed that kernel map since the drop.
+		p.Boot = ""
+	}
+	switch {
+	case b.source != nil: // The source still knows best.
+	case wanted || b.released:
+		bd.pasts.put(b.Name, p)
+	case p.counts != nil:
+		// A pattern has ended the map, so a later pin of that name is unrelated. But the kernel map
+		// may have got another pin.
+		p.entries = reconcile.Past{}
+		bd.pasts.setAside(p)
+	}
 }
 
 // removeBinding takes a map out of the table, and closes its kernel map.
@@ -404,14 +402,11 @@ func (bd *binder) removeBinding(b *binding) {
 }
 
 // addLate adds a binding for a map that came while the Node runs.
-func (bd *binder) addLate(ctx context.Context, c option.Parsed, m hostmap.Map) *binding {
-	b := bd.addMap(c, m.Shape(), m)
+func (bd *binder) addLate(ctx context.Context, c option.Parsed, m hostmap.Map) {
+	b := bd.addMap(c, m)
 	b.announcement = unannounced
-	bd.former.adopt(b)
 	bd.capture.outdate()
-	bd.assignRole(b)
-	if b.conversion != nil {
+	if bd.adopt(ctx, b) != nil {
 		bd.convertLate(ctx, b)
 	}
-	return b
 }

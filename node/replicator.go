@@ -190,6 +190,7 @@ func (rp *replicator) carryOutMap(b *binding, writes int, merging *merger) {
 			}
 		}
 		rp.disk.save(b, r.Save)
+		b.writing = b.writing || len(r.Write) > 0
 		for _, f := range rp.on.Saved {
 			f(&b.Map, r)
 		}
@@ -209,6 +210,7 @@ func (rp *replicator) carryOutMap(b *binding, writes int, merging *merger) {
 			f(&b.Map, r)
 		}
 	}
+	b.writing = b.Kernel != nil && b.State.Backlog.Writing()
 	if wrote { // Without this note, the next run would mistake a write that a program has undone for one that was never made.
 		rp.disk.endApply()
 	}
@@ -428,7 +430,7 @@ func (rp *replicator) housekeep(ctx context.Context) {
 			b.forgotAt = now
 			b.State.Forget(now-int64(retention), now)
 		}
-		if b.Stage != feature.Leaving { // drop has logged why
+		if b.Stage != feature.Leaving && !isHold(b.gone) { // drop and noteHold have logged why.
 			b.logProblem(rp.log, rp.health.problem(b))
 			b.logMissingRow(rp.log, now)
 		}

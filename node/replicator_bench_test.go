@@ -112,7 +112,11 @@ func (h *iterationHost) load(members ...string) {
 	for i, name := range members {
 		value.Members = append(value.Members, btf.Member{Name: name, Type: &btf.Int{Name: "u64", Size: 8}, Offset: btf.Bits(64 * i)})
 	}
-	m, err := ebpf.NewMap(&ebpf.MapSpec{Name: "rules", Type: h.kind, MaxEntries: iterationEntries,
+	capacity := uint32(iterationEntries)
+	if h.kind == ebpf.LRUHash {
+		capacity *= 2 // The kernel evicts before such a map is full.
+	}
+	m, err := ebpf.NewMap(&ebpf.MapSpec{Name: "rules", Type: h.kind, MaxEntries: capacity,
 		KeySize: 4, Key: &btf.Int{Name: "u32", Size: 4}, ValueSize: value.Size, Value: value})
 	h.must(err)
 	h.must(m.Pin(filepath.Join(h.dir, "next")))
@@ -189,6 +193,7 @@ func (h *iterationHost) awaitEntries() {
 //	ms-first     a first start on a full map
 //	ms-new-keys  a start with state, on a map whose keys are all new and need stamps
 //	ms-restart   a stop, and a start with state
+//	ms-dump      all entries are listed
 //	ms-join      a second host joins with an empty map, and leaves; the figure is for both hosts
 //	ms-replace   a loader replaces the kernel map by an empty one
 //	ms-reload    a reload changes an option of the map
@@ -197,6 +202,7 @@ func (h *iterationHost) awaitEntries() {
 func BenchmarkLongestIteration(b *testing.B) {
 	const counter = "value.packets: count up"
 	b.Run("hash", func(b *testing.B) { benchmarkIterations(b, ebpf.Hash, "") })
+	b.Run("lru", func(b *testing.B) { benchmarkIterations(b, ebpf.LRUHash, "") })
 	b.Run("array", func(b *testing.B) { benchmarkIterations(b, ebpf.Array, "") })
 	b.Run("counted-hash", func(b *testing.B) { benchmarkIterations(b, ebpf.Hash, counter) })
 	b.Run("counted-array", func(b *testing.B) { benchmarkIterations(b, ebpf.Array, counter) })
@@ -237,6 +243,9 @@ func benchmarkIterations(b *testing.B, kind ebpf.MapType, fields string) {
 		host.start()
 		host.awaitEntries()
 		report("restart")
+
+		host.must(host.node.Entries(b.Context(), "rules", false, func([]Entry) error { return nil }))
+		report("dump")
 
 		joiner := newIterationHost(b, "joiner", kind, fields, meter)
 		address, _ := host.node.Address()

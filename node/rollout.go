@@ -6,7 +6,6 @@ import (
 	"hash/crc32"
 	"log/slog"
 	"slices"
-	"strings"
 
 	"github.com/mapgossip/mapgossip/internal/operator/finding"
 	"github.com/mapgossip/mapgossip/internal/option"
@@ -53,16 +52,16 @@ func standsFor(target string) func(option.Parsed) bool {
 func targetSum(target string) string { return fmt.Sprintf("%08x", crc32.ChecksumIEEE([]byte(target))) }
 
 // resume takes over what the earlier run has saved. Call review next.
-func (h *rolloutHold) resume(kept stateMeta, tb *table) {
-	h.savedRollout = kept.Rollout
-	for name, was := range kept.Maps {
-		if len(kept.Rollout.Dropped) == 0 && !strings.HasSuffix(name, option.CountsSuffix) {
+func (h *rolloutHold) resume(saved savedRollout, configured map[string]mapMeta, tb *table) {
+	h.savedRollout = saved
+	for _, was := range configured {
+		if len(saved.Dropped) == 0 && was.Target != "" {
 			h.Dropped = append(h.Dropped, was.Target)
 		}
 	}
 	slices.Sort(h.Dropped)
 	for _, c := range tb.configured { // Releases up to 0.5.0 saved only the targets that they had bound.
-		if kept.Rollout.Accepted == nil && slices.ContainsFunc(h.Dropped, func(target string) bool { return standsFor(target)(c) }) {
+		if saved.Accepted == nil && slices.ContainsFunc(h.Dropped, func(target string) bool { return standsFor(target)(c) }) {
 			h.Accepted = append(h.Accepted, c.Target)
 		}
 	}

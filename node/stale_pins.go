@@ -40,8 +40,7 @@ type stalePins struct {
 
 func (sp *stalePins) Subscribe(on *feature.Hooks) {
 	on.Opened.Add(sp.listFirst)
-	on.Added.Add(sp.noteBound)
-	on.Rebound.Add(sp.noteBound)
+	on.Begun.Add(sp.noteBound)
 	on.Reloaded.Add(func(context.Context) {
 		sp.loss.forgetRemoved()
 		sp.loss.save()

@@ -125,7 +125,7 @@ func (tb *table) allLive() bool {
 func (tb *table) withMap(ctx context.Context, mapName string, f func(*binding) error) error {
 	var failed error
 	if err := tb.loop.Call(ctx, func() {
-		if b := tb.byName[mapName]; b != nil {
+		if b := tb.byName[mapName]; b != nil && !isHold(b.gone) {
 			failed = f(b)
 		} else {
 			failed = tb.unknownMap(mapName)

@@ -81,14 +81,10 @@ func (r roles) give(name string, role Role) roles {
 	return r
 }
 
-// assignRole gives a binding its role. If it was on standby, reread must follow.
+// assignRole gives a binding that begins its role.
 func (bd *binder) assignRole(b *binding) {
-	now, wall := bd.clock.now(), bd.clock.time().UnixNano()
 	if bd.maps.role(b.MapConfig) == RoleStandby {
-		b.State.StandBy(now, wall)
-	} else if b.State.Standby.On() {
-		b.State.TakeOver(now, wall)
-		b.State.Standby.Filled(now)
+		b.State.StandBy(bd.clock.now(), bd.clock.time().UnixNano())
 	}
 	bd.setHandover(b)
 }

@@ -75,21 +75,17 @@ func lockDir(fs FS, id Identity, log *slog.Logger) (*Dir, error) {
 // ErrLaterVersion for a later format; no file is changed then. Any other error
 // means that the directory or a file in it cannot be read.
 func Open(fs FS, id Identity, log *slog.Logger) (*Dir, *Saved, error) {
-	return OpenChecked(fs, id, log, func([]byte) error { return nil })
+	return OpenChecked(fs, id, log, Checks{})
 }
 
-// OpenChecked is Open, but passes Saved.Meta to check before it changes a file,
-// and fails with the error of check.
-func OpenChecked(fs FS, id Identity, log *slog.Logger, check func(meta []byte) error) (*Dir, *Saved, error) {
+// OpenChecked is Open with checks of the saved state.
+func OpenChecked(fs FS, id Identity, log *slog.Logger, checks Checks) (*Dir, *Saved, error) {
 	d, err := lockDir(fs, id, log)
 	if err != nil {
 		return nil, nil, fmt.Errorf("open state: %w", err)
 	}
 	l := loader{fs: fs, id: id, log: log, saved: newSaved()}
-	d.journals, err = l.load()
-	if err == nil {
-		err = check(l.saved.Meta)
-	}
+	d.journals, err = l.loadChecked(checks)
 	switch {
 	case errors.Is(err, errDamaged) && !errors.Is(err, ErrLaterVersion):
 		if aside := setAside(fs, badSuffix); aside != nil {

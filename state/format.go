@@ -237,12 +237,17 @@ func parseHeader(payload []byte) (h header, err error) {
 	return h, nil
 }
 
+// errForeign is the error for the state of another member.
+func errForeign(owner, id Identity) error {
+	return fmt.Errorf("state of node %q in cluster %q, not of node %q in cluster %q; give each member a directory of its own: %w", owner.Node, owner.Cluster, id.Node, id.Cluster, errDamaged)
+}
+
 // check returns an error that wraps errDamaged if h belongs to another file or
-// member.
+// cluster. The node ID can change from one journal to the next, see Checks.Inherits.
 func (h header) check(file byte, generation uint64, id Identity) error {
 	switch {
-	case h.id != id:
-		return fmt.Errorf("state of node %q in cluster %q, not of node %q in cluster %q; give each member a directory of its own, and keep the node ID (--node) when you rename a host: %w", h.id.Node, h.id.Cluster, id.Node, id.Cluster, errDamaged)
+	case h.id.Cluster != id.Cluster:
+		return errForeign(h.id, id)
 	case h.file != file || h.generation != generation || h.from > fromSnapshot:
 		return fmt.Errorf("the file is not what its name says: %w", errDamaged)
 	case h.from == fromJournal && h.previous >= generation:

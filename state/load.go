@@ -16,6 +16,7 @@ type loader struct {
 	id    Identity
 	log   *slog.Logger
 	saved *Saved
+	owner Identity // owner has written the newest journal.
 	files []Reader // files stay open until load returns.
 }
 
@@ -24,6 +25,30 @@ type segment struct {
 	generation uint64
 	file       Reader
 	length     int64 // how many bytes count: what the next journal says, or all of the last journal
+}
+
+// Checks decide about a saved state before any file changes. Each may be nil.
+type Checks struct {
+	// Meta can refuse the state with an error.
+	Meta func(meta []byte) error
+	// Inherits reports whether the state of another node ID in the same cluster is this member's.
+	Inherits func(owner Identity, meta []byte) bool
+}
+
+// loadChecked is load, and also applies the checks.
+func (l *loader) loadChecked(c Checks) ([]*journal, error) {
+	journals, err := l.load()
+	if err != nil {
+		return nil, err
+	}
+	isOthers := len(journals) > 0 && l.owner != l.id
+	if isOthers && (c.Inherits == nil || !c.Inherits(l.owner, l.saved.Meta)) {
+		return nil, errForeign(l.owner, l.id)
+	}
+	if c.Meta != nil {
+		err = c.Meta(l.saved.Meta)
+	}
+	return journals, err
 }
 
 // load fills l.saved from the newest complete snapshot and the journals after
@@ -115,6 +140,7 @@ func (l *loader) chain(newest uint64, snapshots []uint64) (chain []segment, err 
 		}
 		if length < 0 {
 			length = file.Size()
+			l.owner = h.id
 		}
 		chain = append(chain, segment{at, file, length})
 

@@ -10,12 +10,9 @@ import (
 
 // Read returns what OpenChecked would, but takes no lock and changes no file. It works on a
 // file system that is frozen or read-only.
-func Read(fs FS, id Identity, log *slog.Logger, check func(meta []byte) error) (*Saved, error) {
+func Read(fs FS, id Identity, log *slog.Logger, checks Checks) (*Saved, error) {
 	l := loader{fs: fs, id: id, log: log, saved: newSaved()}
-	_, err := l.load()
-	if err == nil {
-		err = check(l.saved.Meta)
-	}
+	_, err := l.loadChecked(checks)
 	switch {
 	case errors.Is(err, errDamaged) && !errors.Is(err, ErrLaterVersion):
 		return newSaved(), nil

@@ -37,9 +37,12 @@ type untypedMap struct {
 	entries []node.Entry
 }
 
-func (untypedMap) Name() string                { return "nat" }
-func (untypedMap) AddSum(*reconcile.Copy)      {}
-func (untypedMap) Entryless() []reconcile.Copy { return nil }
+func (untypedMap) Name() string           { return "nat" }
+func (untypedMap) AddSum(*reconcile.Copy) {}
+func (untypedMap) Entryless(w *reconcile.Walk) []reconcile.Copy {
+	w.Done = true
+	return nil
+}
 
 func (m untypedMap) Read(_ context.Context, f func(inspect.Map) error) error {
 	shape := mapwatch.Shape{KeyBytes: hex.DecodedLen(len(m.entries[0].Key)), ValueBytes: 4}

@@ -73,7 +73,7 @@ func Tolerates(fault error, path, cluster, member string) bool {
 	if errors.Is(fault, state.ErrLocked) {
 		return false
 	}
-	c := Config{Path: path, Identity: state.Identity{Node: member, Cluster: cluster}, Log: slog.New(slog.DiscardHandler), Check: func([]byte) error { return nil }}
+	c := Config{Path: path, Identity: state.Identity{Node: member, Cluster: cluster}, Log: slog.New(slog.DiscardHandler)}
 	read := attempt(new(sync.WaitGroup), state.OS(path), c.read)
 	return !errors.Is(read.err, state.ErrLaterVersion) && (!read.foreign || errors.Is(fault, errStalled))
 }

@@ -29,6 +29,9 @@ func (w *Writer) PathOf(name string) string {
 // Names returns the names of all files in the directory.
 func (f Files) Names() ([]string, error) { return f.fs.List() }
 
+// Rename gives a file another name.
+func (f Files) Rename(from, to string) error { return f.fs.Rename(from, to) }
+
 // Save gives a file the content that write produces. The file is whole or unchanged, also after a power cut.
 func (f Files) Save(name string, write func(io.Writer) error) error {
 	unfinished := name + ".tmp" // The next start removes files with this suffix.

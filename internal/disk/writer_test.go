@@ -21,7 +21,7 @@ import (
 func configOn(d *fakefs.Disk) Config {
 	m := d.Mount()
 	return Config{FS: m, Mark: m, Identity: state.Identity{Node: "a"}, Log: slog.New(slog.DiscardHandler),
-		Check: func([]byte) error { return nil }, Note: func() string { return "behind" }}
+		Note: func() string { return "behind" }}
 }
 
 func entry(key, valueBytes int) crdt.Entry {
@@ -79,7 +79,7 @@ func (r *rig) want(entries int) {
 	time.Sleep(writeStall)
 	r.Maintain()
 	c, behind := r.config, entries < r.keys
-	saved, err := state.Read(c.FS, c.Identity, c.Log, c.Check)
+	saved, err := state.Read(c.FS, c.Identity, c.Log, c.Checks)
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -195,7 +195,7 @@ func TestOpenRefuses(t *testing.T) {
 		refuses(configOn(empty), syscall.EROFS)
 		r.disk.Fail(syscall.EROFS, fakefs.Lock)
 		other, later := configOn(r.disk), configOn(r.disk)
-		other.Identity.Node, later.Check = "b", func([]byte) error { return state.ErrLaterVersion }
+		other.Identity.Node, later.Checks.Meta = "b", func([]byte) error { return state.ErrLaterVersion }
 		refuses(other, syscall.EROFS)
 		refuses(later, state.ErrLaterVersion)
 		if r.open().Len("m") != 1 {

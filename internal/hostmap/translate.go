@@ -225,6 +225,12 @@ func (m *Translated) Shape() mapwatch.Shape {
 // Host returns the current host facts, including the map's tables.
 func (m *Translated) Host() *schema.Host { return m.tables.join(m.view.Host()) }
 
+// CurrentHost is Host after the interfaces and tables were reloaded.
+func (m *Translated) CurrentHost() *schema.Host {
+	m.readUnknown()
+	return m.Host()
+}
+
 // AppendSharedKey appends the shared form of a key. If the key contains an unknown number, the interfaces and tables are
 // reloaded. known is false if the number is still unknown, so that the key means nothing on another host.
 func (m *Translated) AppendSharedKey(dst, key []byte) (shared []byte, known bool) {
@@ -639,7 +645,7 @@ func (m *Translated) HasTimeWithin(value []byte, d time.Duration) bool {
 
 // WrittenEarlier returns one function for each remembered jump of the wall clock. A jump shifts the wall times that kernel
 // elements translate to. Given an entry's value that the agent wrote before that jump, the function appends the value that a
-// lookup of the unchanged element returns today. See reconcile.Map.BeginRestore. m may be nil.
+// lookup of the unchanged element returns today. See reconcile.Opening. m may be nil.
 func (m *Translated) WrittenEarlier() (moved []func(dst, value []byte) []byte) {
 	if !m.HasTimes() {
 		return nil

@@ -39,13 +39,6 @@ type Backlog struct {
 	tries   int         // how many refused writes the kernel is likely to accept now, see Retry
 }
 
-// clear forgets all entries, but not what the disk says about them.
-func (b *Backlog) clear() {
-	*b.keys = keyTable{saved: b.keys.saved}
-	b.writes = crdt.Queue{}
-	b.retries = crdt.Queue{}
-}
-
 // write queues a waiting entry for the kernel map. Every write passes through here. A drop, the
 // tombstone that only frees space in the store of an LRU map, is never queued.
 func (b *Backlog) write(slot crdt.Slot) {
@@ -377,3 +370,6 @@ func (b *Backlog) AppendCopy(memory []byte, slot crdt.Slot, e crdt.Entry) Copy {
 	c.Pending, c.Evicted = b.Lacks(slot)
 	return c
 }
+
+// Writing reports whether entries are queued for the kernel map, and not yet returned by Map.Ready.
+func (b *Backlog) Writing() bool { return b.writes.Len() > 0 }

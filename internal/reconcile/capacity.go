@@ -36,7 +36,7 @@ type Capacity struct {
 // evicts reports whether the kernel map is an LRU map whose evictions are not replicated as deletes.
 func (r *Capacity) evicts() bool { return r.lru && !r.options.EvictDeletes }
 
-// SetSize takes the size of the kernel map from its shape. Call it when another kernel map replaces the present one.
+// SetSize takes the size of the kernel map from its shape. Call it when the set of inner maps changes.
 func (r *Capacity) SetSize(shape mapwatch.Shape) {
 	r.limit, r.writable, r.evictsFrom = shape.MaxEntries, shape.MaxEntries, shape.EvictsFrom
 }

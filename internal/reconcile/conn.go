@@ -233,7 +233,7 @@ func (cs *Conns) stamped(slot crdt.Slot, c Content, at int64) { cs.Uses.inserted
 // deleted without the kernel reporting it. The dependents have probably changed, too. For example, if a
 // new connection reuses a port, the dependent for that port keeps its key and gets a new value.
 func (cs *Conns) insertedOrDeleted(slot crdt.Slot, now int64) {
-	if cs.m.hadOptions { // A map needs an option to have dependents.
+	if cs.m.hasOptions { // A map needs an option to have dependents.
 		cs.Preexisting.searchDependents(slot, now)
 	}
 }
@@ -564,19 +564,18 @@ func (cs *Conns) latestUse() int64 { return cs.Uses.Latest() }
 // without options.
 func (cs *Conns) scanned() { cs.Deadlines.scans++ }
 
-// The methods below handle the agent's restarts and reloads. See restart.go and restart_reload.go.
+// The methods below handle the agent's restarts and reloads. See past.go and restart.go.
 
 // restored notes that the entry e was loaded from the state that the agent saved before its
-// restart. The argument ours says that a program of this host wrote e. If e is another host's
+// restart, for the same kernel map. The argument ours says that a program of this host wrote e. If e is another host's
 // pre-existing element, outlived (Standing.Outlived) says that the key pre-existed on this host,
 // too. This method is needed even in a map without options.
 func (cs *Conns) restored(slot crdt.Slot, e *crdt.Entry, ours, outlived bool) {
 	m := cs.m
-	liveInSameMap := m.restored.same && !e.Deleted
-	if liveInSameMap && ours {
+	if !e.Deleted && ours {
 		cs.Stale.resumed = true
 	}
-	m.keys.setAlsoPreexisting(slot, liveInSameMap && outlived && isPreexisting(e.Version))
+	m.keys.setAlsoPreexisting(slot, !e.Deleted && outlived && isPreexisting(e.Version))
 }
 
 // postponesRestoredDelete handles an element that the first scan has read, and for whose key the
@@ -606,22 +605,6 @@ func (cs *Conns) importEnding() {
 // since the state was saved, imported puts saved tombstones back into the store, except for keys
 // that the scan has found. This method is needed even in a map without options.
 func (cs *Conns) imported() { cs.Preexisting.endRecall() }
-
-// rebound forgets what was known of the old kernel map, when the agent switches to a new one. The
-// caller has already emptied the Backlog of queued writes. This method is needed even in a map
-// without options.
-func (cs *Conns) rebound() {
-	cs.Preexisting.recalled = nil
-	cs.DeletedDependents.elements = nil
-	cs.Stale.resumed = false
-	cs.Deadlines.clear()
-	cs.LastLookups.clear()
-	cs.Uses.firstWatermark = 0
-}
-
-// lookupsCleared empties the queue of elements that wait for a lookup before their delete.
-// Unsettled has already forgotten their keys.
-func (cs *Conns) lookupsCleared() { cs.LastLookups.clear() }
 
 // The methods below handle maps such as blocklists, and edits by an operator or a script. See
 // list.go and operator.go.

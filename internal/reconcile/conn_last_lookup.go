@@ -73,14 +73,6 @@ func (q *lastLookupQueue) popTo(keys []string) []string {
 	return keys
 }
 
-// clear forgets all waiting elements.
-func (e *LastLookups) clear() {
-	e.all = lastLookupQueue{}
-	e.released = lastLookupQueue{}
-	e.budget = 0
-	e.hurried = false
-}
-
 // add queues a key whose entry has just been deleted, and that has no other lookup pending. The
 // argument held is the fingerprint that the element has as long as no program uses it.
 func (e *LastLookups) add(slot crdt.Slot, key []byte, held fingerprint, now int64) *unsettledKey {

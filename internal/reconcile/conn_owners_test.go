@@ -26,11 +26,7 @@ func TestDeleteOfWhatOthersUse(t *testing.T) {
 		used := agingStart + int64(time.Second)
 		other.Conns.Keep(e.Key, crdt.Version{Time: crdt.Timestamp{Wall: used}, Member: "other"}, used, used)
 
-		m.BeginRestore(true, 0)
-		if err := m.Restore(e, Standing{}); err != nil {
-			t.Fatal(err)
-		}
-		m.EndRestore()
+		m = m.restarted(t, e, Standing{})
 		now := agingStart + int64(time.Minute)
 		if running {
 			m.Imported()

@@ -55,9 +55,6 @@ type Preexisting struct {
 	// another member's write.
 	copies      bool
 	othersWrite bool // another member has written or used an element
-	// recalled has the times of the entries from before the map's fields were reconfigured, by key,
-	// until the first scan is over.
-	recalled map[string]recalled
 }
 
 // importElement makes an entry with a pre-existing version for an element whose age is unknown.

@@ -24,39 +24,51 @@ type recalled struct {
 	own, deleted bool
 }
 
-// Recall remembers the time of an entry from before the map's fields were reconfigured, so that the
-// element keeps its age in the new store. The kernel map must be the same. Call Recall before the
-// first scan. It does not retain the memory of e.
-func (f *Preexisting) Recall(e crdt.Entry) {
+// formerEntries returns the Past from before the map's fields were reconfigured, or nil.
+func (f *Preexisting) formerEntries() *Past {
+	if f.m.FirstRead.sameLayout {
+		return nil
+	}
+	return f.m.FirstRead.earlier
+}
+
+// recall returns the time of the entry in a slot of formerEntries, if its element is to keep that age.
+func (f *Preexisting) recall(slot crdt.Slot) (_ recalled, keeps bool) {
 	o := &f.m.options
+	former := f.formerEntries()
+	e, known := former.Store.At(slot)
 	own := e.Version.Member == f.m.member
 	switch {
-	case isPreexisting(e.Version):
+	case !known || isPreexisting(e.Version):
 		// Of other members' entries, remember only the tombstones whose keys the agent has deleted from
 		// this kernel map. If the kernel map has such a key again, a program of this host has written it.
-	case !own && !e.Deleted:
-	case !own && (Dropped(e) || o.SendOnly):
+	case !own && (!e.Deleted || Dropped(e) || o.SendOnly || former.Standing(slot).isUnwritten()):
+	case e.Deleted && e.Version.Time.Wall <= former.Store.Progress().Floor():
 	case o.Expire > 0: // With the old time, an element could expire although it is in use: the old fields may have hidden the use.
 	case !e.Deleted && o.movesTimers(): // A running timer shows which host owns the element, so the old time is not needed.
 	default:
-		if f.recalled == nil {
-			f.recalled = make(map[string]recalled)
-		}
-		f.recalled[string(e.Key)] = recalled{e.Version.Time, own, e.Deleted}
+		return recalled{e.Version.Time, own, e.Deleted}, true
 	}
+	return recalled{}, false
 }
 
 // versionOf returns the version of an element for which the store has no entry: a pre-existing
-// version, or one based on the time that Recall has remembered. That time is advanced by two
+// version, or one based on the time that recall returns. That time is advanced by two
 // logical steps, because a program may have changed the element since. A standby uses no remembered
 // time of a live entry, because its connections have moved to the other host.
 func (f *Preexisting) versionOf(key []byte) crdt.Version {
-	if r, known := f.recalled[string(key)]; known && (r.deleted || !f.m.Standby.Idle()) {
-		t := r.time.Next().Next()
-		t.Logical |= recalledBit
-		return crdt.Version{Time: t, Member: f.m.member}
+	former := f.formerEntries()
+	if former == nil {
+		return f.m.Stamps.imported()
 	}
-	return f.m.Stamps.imported()
+	slot, known := former.Store.Find(key)
+	r, keeps := f.recall(slot)
+	if !known || !keeps || (!r.deleted && f.m.Standby.Idle()) {
+		return f.m.Stamps.imported()
+	}
+	t := r.time.Next().Next()
+	t.Logical |= recalledBit
+	return crdt.Version{Time: t, Member: f.m.member}
 }
 
 // endRecall puts this member's tombstones from before the reconfiguration of the fields into the
@@ -65,17 +77,24 @@ func (f *Preexisting) versionOf(key []byte) crdt.Version {
 // deleted entries in the standby's name.
 func (f *Preexisting) endRecall() {
 	m := f.m
+	former := f.formerEntries()
+	if former == nil || !m.options.sendsAll() {
+		return
+	}
 	active := m.options.Pair && m.Standby.alone()
-	for key, r := range f.recalled {
-		restores := r.deleted && (r.own || active)
-		if _, known := m.Store.Find([]byte(key)); known || !restores || !m.options.sendsAll() {
+	for formerSlot := range former.Store.Slots() {
+		r, keeps := f.recall(formerSlot)
+		if !keeps || !r.deleted || (!r.own && !active) {
+			continue
+		}
+		e, _ := former.Store.At(formerSlot)
+		if _, known := m.Store.Find(e.Key); known {
 			continue
 		}
 		// Merge fails only if the reconfiguration has changed the size of the keys.
-		slot, won, _ := m.Store.Merge(crdt.Entry{Key: []byte(key), Deleted: true, Version: crdt.Version{Time: r.time, Member: m.member}})
+		slot, won, _ := m.Store.Merge(crdt.Entry{Key: e.Key, Deleted: true, Version: crdt.Version{Time: r.time, Member: m.member}})
 		if won {
 			m.out.Save = append(m.out.Save, slot)
 		}
 	}
-	f.recalled = nil
 }

@@ -108,10 +108,11 @@ func TestOverwrittenTimeIsCounted(t *testing.T) {
 // pre-existing. With a fresh version, an old element would win over what other hosts have written
 // since.
 func TestPartnerOfRecalledIsPreexisting(t *testing.T) {
-	m := newMap(Options{})
-	m.Stamps.SetImportTime(crdt.Found(agingStart))
 	old := crdt.Version{Time: crdt.Timestamp{Wall: agingStart - int64(time.Minute)}, Member: "self"}
-	m.Conns.Preexisting.Recall(crdt.Entry{Key: number(1), Value: number(1), Version: old})
+	earlier := newMap(Options{}).restarted(t, crdt.Entry{Key: number(1), Value: number(1), Version: old}, Standing{}).Close()
+	m := newMap(Options{})
+	m.FirstRead.resume(&Past{Store: m.Store, Earlier: &earlier})
+	m.Stamps.SetImportTime(crdt.Found(agingStart))
 	m.Reveal(number(2), number(2), m.Conns.Preexisting.versionOf(number(1)), agingStart)
 	if e, known := m.Store.Get(number(2)); !known || !isPreexisting(e.Version) {
 		t.Errorf("got %+v, want a found entry", e)

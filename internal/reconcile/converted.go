@@ -2,47 +2,146 @@ package reconcile
 
 import (
 	"bytes"
+	"slices"
 
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// completeMark is no node ID. A Progress has this mark if its store continues the entries of the
-// map's earlier layouts. Like any watermark, the mark passes only to a store that has received all
+// Two marks in a store's Progress say whether the store continues the entries of the map's earlier
+// layouts. They are no node IDs. Like any watermark, they pass only to a store that has received all
 // entries. No member waits for a member that was never seen.
-const completeMark = "(complete)"
+const (
+	completeMark = "(complete)" // Its Has is founded or carriedOver.
+	refusedMark  = "(refused)"  // The stores that began before its Has have entries that wait for an operator.
+)
 
-// MarkComplete notes that the store lacks no entry because of a change of the layout.
-func (m *Map) MarkComplete() {
-	p := m.Store.Progress()
-	p.Learn(crdt.Report{Origin: p.Report().Origin, Marks: []crdt.Mark{{Member: completeMark, Has: 1}}}, true, 1)
+const (
+	founded     = 1 // No member with an earlier layout was known when the store began.
+	carriedOver = 2 // The store has got those entries, or the operator does without them.
+)
+
+func isLayoutMark(m crdt.Mark) bool { return m.Member == completeMark || m.Member == refusedMark }
+
+func mark(store *crdt.Store, name string, has int64) {
+	p := store.Progress()
+	p.Learn(crdt.Report{Origin: p.Report().Origin, Marks: []crdt.Mark{{Member: name, Has: has}}}, true, has)
 }
 
-// IsComplete reports whether MarkComplete was called for this store, or for one whose entries it has.
-func (m *Map) IsComplete() bool { return m.Store.Progress().Has(completeMark) != 0 }
+// MarkFounded notes that a store lacks no entry of an earlier layout, as far as its member knows.
+func MarkFounded(store *crdt.Store) {
+	if store.Progress().Has(completeMark) == 0 {
+		mark(store, completeMark, founded)
+	}
+}
 
-// TakeAdded makes the first read take the marked bits of each value from the element that a loader
-// has written. These are the bits of new struct members, which a conversion leaves zero.
-func (f *FirstRead) TakeAdded(bits []byte) { f.added = bits }
+// MarkCarriedOver notes that a store has the entries of the earlier layouts. That ends each refusal.
+func MarkCarriedOver(store *crdt.Store) { mark(store, completeMark, carriedOver) }
 
-// Added returns the argument of TakeAdded until the first read is over, and then nil.
-func (f *FirstRead) Added() []byte { return f.added }
+// MarkRefused notes that a store lacks the entries of the stores that began before a wall time, and
+// takes back its other marks. No member may have read the store yet.
+func MarkRefused(store *crdt.Store, before int64) {
+	r := store.Progress().Report()
+	r.Marks = slices.DeleteFunc(r.Marks, isLayoutMark)
+	store.Resume(r, func(crdt.Slot) bool { return true })
+	mark(store, refusedMark, before)
+}
 
-// takeAdded takes those bits for one entry. The version stays. The value only gains bits, so it wins
+// AwaitsOperator reports whether this store, or one whose entries it has, lacks refused entries. A
+// host that joins founds a store, too, but only one that is old enough has those entries.
+func AwaitsOperator(store *crdt.Store) bool {
+	p := store.Progress()
+	switch refused := p.Has(refusedMark); p.Has(completeMark) {
+	case 0:
+		return refused != 0
+	case founded:
+		return refused != 0 && p.Report().Origin >= refused
+	}
+	return false
+}
+
+// IsComplete reports whether a store lacks no entry because of a change of the layout.
+func IsComplete(store *crdt.Store) bool {
+	return store.Progress().Has(completeMark) != 0 && !AwaitsOperator(store)
+}
+
+// Converted marks bits of the values that a conversion has made. Agents save it as JSON.
+type Converted struct {
+	Added   []byte `json:"added,omitempty"`   // Added has the new struct members, which are zero. It may be nil.
+	Resized []byte `json:"resized,omitempty"` // Resized has the numbers with another size or sign.
+}
+
+// Expect makes the first read compare the converted entries with the elements that a loader has written.
+func (f *FirstRead) Expect(c Converted) { f.converted = c }
+
+// Expected returns the argument of Expect until the first read is over, and then the zero value.
+func (f *FirstRead) Expected() Converted { return f.converted }
+
+// Migrated reports whether the first read has replaced a value that the loader seems to have migrated.
+func (f *FirstRead) Migrated() bool {
+	return f.migration.certain || f.migration.altered > f.migration.copied
+}
+
+// migration has the signs that a loader has migrated values. A difference from a converted entry is
+// none if the loader may have written a default, which an operator has since replaced.
+type migration struct {
+	// certain means that a number differs whose type has changed, or that an entry differs which is
+	// still what this host's earlier loader wrote.
+	certain bool
+	// These count the elements under keys that the earlier loader did not write, which it can only have
+	// taken from the old map. A plain copy alters a few, too, if programs write meanwhile.
+	altered, copied int
+}
+
+// compareConverted handles a loader's element whose key has a converted entry. The entry takes the
+// new struct members from the element, and keeps its version. The value only gains bits, so it wins
 // over the plain conversion on every member (crdt.Entry.Compare).
-func (f *FirstRead) takeAdded(slot crdt.Slot, kernel Content) {
-	if f.added == nil {
+func (f *FirstRead) compareConverted(slot crdt.Slot, kernel Content) {
+	added := f.converted.Added
+	if added == nil && f.converted.Resized == nil {
 		return
 	}
 	e, _ := f.m.Store.At(slot)
-	if e.Deleted || len(e.Value) != len(f.added) { // A damaged state directory can have another size.
+	if e.Deleted {
 		return
 	}
-	e.Value = bytes.Clone(e.Value)
-	for i, bits := range f.added {
-		e.Value[i] |= kernel.Value[i] & bits
+	if len(added) == len(e.Value) { // A damaged state directory can have another size.
+		e.Value = bytes.Clone(e.Value)
+		for i, bits := range added {
+			e.Value[i] |= kernel.Value[i] & bits
+		}
+		_, won, _ := f.m.Store.Merge(e) // The key is known and the sizes stay, so there is no error.
+		if won {
+			f.m.out.Save = append(f.m.out.Save, slot)
+		}
 	}
-	_, won, _ := f.m.Store.Merge(e) // The key is known and the sizes stay, so there is no error.
-	if won {
-		f.m.out.Save = append(f.m.out.Save, slot)
+	f.weighMigration(slot, e, kernel)
+}
+
+// weighMigration compares a loader's element with its converted entry.
+func (f *FirstRead) weighMigration(slot crdt.Slot, e crdt.Entry, kernel Content) {
+	m := f.m
+	resized := f.converted.Resized
+	if len(resized) != len(e.Value) || m.options.SendOnly || m.Values.isZero(kernel) {
+		return
+	}
+	relevant := m.Values.steady
+	if relevant == nil {
+		relevant = m.Values.normal
+	}
+	loaded := m.Values.reduce(relevant, kernel, 0)
+	converted := m.Values.reduce(relevant, contentOf(e), 1)
+	differs := !bytes.Equal(loaded, converted)
+	signs := &f.migration
+	switch {
+	case isPreexisting(e.Version) && e.Version.Member == m.member:
+		signs.certain = signs.certain || differs
+	case !m.Loader.applies() || m.Loader.Has(slot):
+	case differs:
+		signs.altered++
+	default:
+		signs.copied++
+	}
+	for i, bits := range resized {
+		signs.certain = signs.certain || (loaded[i]^converted[i])&bits != 0
 	}
 }

@@ -322,9 +322,10 @@ func (c *Counts) postpones(e crdt.Entry) bool {
 // delete would end the later shares, which have begun again with generation 0.
 func wasCollected(e crdt.Entry, floor int64) bool { return e.Deleted && e.Version.Time.Wall <= floor }
 
-// restore implements Map.Restore for the Map of a Counts.
-func (c *Counts) restore(e crdt.Entry) error {
-	if wasCollected(e, c.Map.restored.floor) {
+// Restore merges a saved entry of a store that had collected its tombstones up to floor. The error is
+// that of crdt.Store.Merge.
+func (c *Counts) Restore(e crdt.Entry, floor int64) error {
+	if wasCollected(e, floor) {
 		return nil
 	}
 	_, won, err := c.merge(e)
@@ -343,8 +344,9 @@ func (c *Counts) IsPostponed(element []byte) bool {
 
 // Inherit takes over the entries of an earlier Counts. The entries keep their versions, so members
 // that inherit the same shares count them once. columns has each counter's index in the earlier
-// Counts, or -1 if the counter is new. The earlier Counts had collected its tombstones up to floor.
-func (c *Counts) Inherit(earlier *crdt.Store, floor int64, columns []int) {
+// Counts, or -1 if the counter is new. The caller saves the entries. Inherit reads earlier only
+// by crdt.Store.All, and does not use the clock, so it can run beside the event loop.
+func (c *Counts) Inherit(earlier *crdt.Store, columns []int) {
 	hasNew := slices.Contains(columns, -1)
 	totals := make([]uint64, c.counters)
 	for e := range earlier.All() {
@@ -353,8 +355,6 @@ func (c *Counts) Inherit(earlier *crdt.Store, floor int64, columns []int) {
 		isReadAgain := hasNew && !e.Deleted && authorOf(e.Key) == c.author
 		if isReadAgain {
 			c.Read(elementOf(e.Key))
-		}
-		if isReadAgain || wasCollected(e, floor) {
 			continue
 		}
 		if !e.Deleted {
@@ -365,8 +365,7 @@ func (c *Counts) Inherit(earlier *crdt.Store, floor int64, columns []int) {
 			}
 			e.Value = valueOf(totals)
 		}
-		slot, won, _ := c.merge(e) // The caller has compared the sizes.
-		c.note(slot, won, false)
+		_, _, _ = c.merge(e) // The caller has compared the sizes.
 		c.Touch(elementOf(e.Key))
 	}
 	c.MoveDueToBacklog()

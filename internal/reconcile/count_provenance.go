@@ -188,6 +188,9 @@ func (c *Counts) TakeGuesses() (g Guesses) {
 // Provenance returns what SetProvenance got last.
 func (c *Counts) Provenance() []Provenance { return c.provenance.of }
 
+// InNewMap reports whether the numbers of Provenance are in a kernel map that a loader has just made.
+func (c *Counts) InNewMap() bool { return c.provenance.newMap }
+
 // Replaced is SetProvenance with FromReplaced for all counters.
 func (c *Counts) Replaced() { c.SetProvenance(slices.Repeat([]Provenance{FromReplaced}, c.counters)) }
 

@@ -50,13 +50,11 @@ func (h *countingHost) boot(t *rapid.T) {
 func (h *countingHost) start(t *rapid.T) {
 	h.Counts = NewCounts(4, len(countedPlaces), h.name, crdt.NewClock(time.Hour), maphash.MakeSeed())
 	h.how = Counting{Narrow: 0b10, Synced: true, Elements: New(h.kernel.Shape(), Options{}, h.name, crdt.NewClock(time.Hour), maphash.MakeSeed())}
-	h.Map.BeginRestore(true, 0)
 	for _, e := range h.disk {
-		if err := h.Map.Restore(e, Standing{}); err != nil {
+		if err := h.Restore(e, 0); err != nil {
 			t.Fatal(err)
 		}
 	}
-	h.Map.EndRestore()
 	h.SetAuthor(AuthorOf(h.tally.Author()))
 }
 

@@ -51,7 +51,8 @@
 //	conn*.go     Conns: who owns a connection, and when it is refreshed, expires or is deleted
 //	lru*.go      LRU: which entries an LRU map should hold, and which the store drops
 //	standby*.go  Standby: the roles of two hosts, takeovers and handovers
-//	restart*.go  the state of an earlier run, a replaced kernel map, and a reload
+//	past.go      Open, Map.Close: the one way in which a Map begins and ends
+//	restart*.go  what the first scan concludes from the Past
 //	standing.go  Standing: what the disk says about an entry and the kernel map
 //	first_read.go  FirstRead: what becomes of the elements that a loader has written
 //	first_read_loader.go  LoaderKeys: which keys a loader has stopped writing

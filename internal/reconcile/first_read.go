@@ -43,15 +43,16 @@ type FirstRead struct {
 	// a scan can read a key in several kernel maps.
 	released map[string]bool
 
-	complete bool             // Resume or Remember was called, so an unknown key is new.
-	earlier  *crdt.Store      // See Remember.
-	replaced bool             // See Remember.
-	added    []byte           // See TakeAdded.
-	isolated bool             // See Isolated.
-	pending  []crdt.Timestamp // This member's entries with these pre-existing times are new keys.
-	next     crdt.Slot        // StampNew continues at this slot.
-	disputed slotSet          // Other members take these new keys for deleted.
-	disputes int              // disputes is the size of disputed.
+	complete   bool      // See Past.Complete.
+	earlier    *Past     // See Past.Earlier.
+	sameLayout bool      // See Past.SameLayout.
+	converted  Converted // See Expect.
+	migration  migration
+	isolated   bool             // See Isolated.
+	pending    []crdt.Timestamp // This member's entries with these pre-existing times are new keys.
+	next       crdt.Slot        // StampNew continues at this slot.
+	disputed   slotSet          // Other members take these new keys for deleted.
+	disputes   int              // disputes is the size of disputed.
 }
 
 // Outcome is what the first read of a kernel map has done.
@@ -85,22 +86,26 @@ func (f *FirstRead) TakeReleased() (keys int, example []byte) {
 
 func (f *FirstRead) applies() bool { return !f.m.HasOwners() && !f.m.options.OneHost }
 
-// Begin notes that the agent has opened a kernel map at the given wall time.
-func (f *FirstRead) Begin(wall int64) {
-	f.began = wall
-	f.read = nil
-	f.outcome = Outcome{}
-}
+// Begin notes that the agent has opened the kernel map at the given wall time.
+func (f *FirstRead) Begin(wall int64) { f.began = wall }
 
 // Began returns the argument of Begin.
 func (f *FirstRead) Began() int64 { return f.began }
 
-// Resume notes that the store has the complete state of an earlier run. pending is that run's Pending.
-func (f *FirstRead) Resume(pending []crdt.Timestamp) {
-	isOther := func(m crdt.Mark) bool { return m.Member != f.m.member && m.Member != completeMark }
-	f.complete = true
-	f.pending = pending
-	f.isolated = slices.ContainsFunc(f.m.Store.Progress().Report().Marks, isOther)
+// resume takes over what the Past says about keys that the store lacks.
+func (f *FirstRead) resume(past *Past) {
+	isOther := func(m crdt.Mark) bool { return m.Member != f.m.member && !isLayoutMark(m) }
+	f.earlier, f.sameLayout = past.Earlier, past.SameLayout
+	f.complete = past.Complete || f.remembers()
+	hadMembers := f.remembers() || slices.ContainsFunc(past.Store.Progress().Report().Marks, isOther)
+	f.isolated = f.complete && hadMembers && !past.Exchanged
+}
+
+// ResumePending takes the result of Pending from the Map that this one continues.
+func (f *FirstRead) ResumePending(pending []crdt.Timestamp) {
+	if f.complete {
+		f.pending = pending
+	}
 }
 
 // Exchanged notes that the store has all entries of another member.
@@ -112,30 +117,19 @@ func (f *FirstRead) Isolated() bool { return f.isolated && f.applies() }
 // Pending returns what the next run must know about the new keys that are not stamped yet.
 func (f *FirstRead) Pending() []crdt.Timestamp { return f.pending }
 
-// Remember gives the first read the store that the map had when it was last replicated. An element that
-// has not changed since gets its old entry, so that the cluster can tell whether it was deleted
-// meanwhile. Programs and operators were free to change the kernel map, so no other entry is taken
-// over, unless replaced is set: a loader has then written the elements, and the old entries win.
-func (f *FirstRead) Remember(earlier *crdt.Store, replaced bool) {
-	if f.applies() {
-		f.complete = true
-		f.isolated = true
-		f.earlier = earlier
-		f.replaced = replaced
-		f.m.Loader.starting = replaced // The same kernel map has the keys of all hosts.
-	}
-}
+// remembers reports whether the map returns to the configuration with its kernel map. Programs and
+// operators were free to change that map meanwhile, so an entry counts only if its element is unchanged.
+// The cluster can then tell whether the key was deleted.
+func (f *FirstRead) remembers() bool { return f.earlier != nil && f.sameLayout && f.applies() }
 
-// recall gives an element its earlier entry if Remember says so, and reports whether it did.
+// recall gives an unchanged element its earlier entry, and reports whether it did.
 func (f *FirstRead) recall(key []byte, kernel Content, now int64) bool {
-	if f.earlier == nil {
+	if !f.remembers() {
 		return false
 	}
 	m := f.m
-	e, known := f.earlier.Get(key)
-	unchanged := known && m.Values.Same(kernel, contentOf(e))
-	entryApplies := unchanged || f.replaced
-	if !known || Dropped(e) || !entryApplies {
+	e, known := f.earlier.Store.Get(key)
+	if !known || !m.Values.Same(kernel, contentOf(e)) {
 		return false
 	}
 	slot, won, _ := m.Store.Merge(e) // After an error, the element is imported like any other.
@@ -143,11 +137,8 @@ func (f *FirstRead) recall(key []byte, kernel Content, now int64) bool {
 		return false
 	}
 	f.saw(slot, kernel)
-	if !f.isBlank(kernel.Value) {
-		m.Loader.wrote(slot)
-	}
 	m.out.Save = append(m.out.Save, slot)
-	if !unchanged || m.options.Copies {
+	if m.options.Copies {
 		m.overwrite(slot, kernel, now)
 	}
 	return true

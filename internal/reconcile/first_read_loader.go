@@ -1,7 +1,6 @@
 package reconcile
 
 import (
-	"iter"
 	"slices"
 
 	"github.com/mapgossip/mapgossip/crdt"
@@ -19,9 +18,14 @@ type LoaderKeys struct {
 	m        *Map
 	ignored  bool    // See Ignore.
 	starting bool    // A write by a program counts as the loader's.
-	keys     slotSet // keys has the loader's keys. Until EndStart, it includes omitted.
 	omitted  slotSet // omitted has the loader's keys of the previous kernel map that no program has written since.
-	unsaved  slotSet // These slots have entered or left keys since TakeUnsaved.
+	loaderSets
+}
+
+// loaderSets is the part of LoaderKeys that passes from one Map to the next.
+type loaderSets struct {
+	keys    slotSet // keys has the loader's keys. Until EndStart, it includes the omitted ones.
+	unsaved slotSet // These slots have entered or left keys since TakeUnsaved.
 }
 
 // Ignore notes that the elements are no rules of a loader, although the Options do not show that.
@@ -32,24 +36,13 @@ func (l *LoaderKeys) applies() bool {
 	return !l.ignored && l.m.FirstRead.applies() && !o.Connections && !o.SendOnly && !o.Copies
 }
 
-// begin notes that there is a new kernel map.
-func (l *LoaderKeys) begin() {
-	l.starting = true
-	l.omitted = slices.Clone(l.keys)
-}
-
-// Resume takes the loader's keys of an earlier run, after Map.EndRestore. same says whether the kernel
-// map is still that of the earlier run. Resume does not retain the memory of the keys.
-func (l *LoaderKeys) Resume(keys iter.Seq[[]byte], same bool) {
-	for key := range keys {
-		if slot, known := l.m.Store.Find(key); known && l.isLive(slot) {
-			l.keys.add(slot)
-		}
-	}
-	if same {
-		l.starting = false
-	} else {
-		l.begin()
+// begin takes the loader's keys of the Past. same says whether the kernel map has stayed, so that it
+// has the keys of all hosts.
+func (l *LoaderKeys) begin(sets loaderSets, same bool) {
+	l.loaderSets = sets
+	l.starting = !same
+	if l.starting {
+		l.omitted = slices.Clone(l.keys)
 	}
 }
 

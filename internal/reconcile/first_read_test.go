@@ -15,7 +15,7 @@ func loadedMap(elements int) *Map {
 	shape := mapwatch.Shape{Type: mapwatch.TypeHash, KeyBytes: 4, ValueBytes: 4, MaxEntries: elements}
 	m := New(shape, Options{}, "self", crdt.NewClock(time.Hour), maphash.MakeSeed())
 	m.FirstRead.Begin(int64(time.Hour))
-	m.Loader.begin()
+	m.Loader.begin(loaderSets{}, false)
 	var keys []byte
 	for i := range elements {
 		keys = append(keys, elementKey(i)...)

@@ -29,6 +29,7 @@ func TestLateEntry(t *testing.T) {
 		mapType       string
 		options       Options
 		prepare       func(*Map)
+		reopen        *Opening // The map is opened again without its options before the entry arrives.
 		before, entry Content
 		kernel        []Content // The CPUs hold this when the entry arrives. The first one has the program's change.
 		looks, stays  bool
@@ -52,8 +53,8 @@ func TestLateEntry(t *testing.T) {
 		{name: "connection changed", options: connections, before: old, entry: sent, kernel: []Content{newer}, looks: true, stays: true},
 		{name: "connection cleaned up", options: connections, before: old, entry: sent, kernel: []Content{none}, looks: true},
 		{name: "standby", prepare: func(m *Map) { m.StandBy(read, read) }, before: old, entry: none, kernel: []Content{newer}},
-		{name: "new kernel map", prepare: func(m *Map) { m.Rebind(m.Stamps.importTime) }, before: old, entry: sent, kernel: []Content{newer}},
-		{name: "reload", prepare: func(m *Map) { m.Reconfigured(Options{Updates: FateStay}, true, read) }, before: old, entry: sent, kernel: []Content{newer}, looks: true},
+		{name: "new kernel map", reopen: &Opening{}, before: old, entry: sent, kernel: []Content{newer}},
+		{name: "reload", reopen: &Opening{Proved: true, Was: &Policies{Updates: FateStay}}, before: old, entry: sent, kernel: []Content{newer}, looks: true},
 		{name: "local field", before: old, entry: sent, kernel: []Content{{true, number(1<<16 + 1)}}, looks: true, prepare: func(m *Map) {
 			m.Values.SetNormal(func(dst, value []byte) []byte { return append(dst, value[7]) }, nil, nil)
 		}},
@@ -87,6 +88,9 @@ func TestLateEntry(t *testing.T) {
 			}
 			if m.SetLastRead(read); c.prepare != nil {
 				c.prepare(m)
+			}
+			if c.reopen != nil {
+				m = m.reopened(Options{}, *c.reopen)
 			}
 			kernel = c.kernel
 			receive(c.entry, made, arrives)

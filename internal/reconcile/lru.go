@@ -97,9 +97,6 @@ func (l *LRU) restored(slot crdt.Slot, e *crdt.Entry) {
 // imported notes that the first scan is over, so that the entries must be ranked.
 func (l *LRU) imported() { l.Cache.stale = true }
 
-// rebound notes that another kernel map has replaced the earlier one.
-func (l *LRU) rebound() { l.Cache.restart() }
-
 // recorded passes on an eviction, even if the record's order to other events is unclear.
 func (l *LRU) recorded(c *mapwatch.Change, slot crdt.Slot, wall int64) {
 	if c.Kind != mapwatch.Evicted || l.Evicted == nil {

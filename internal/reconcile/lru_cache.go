@@ -166,13 +166,6 @@ func (c *Cache) SetPeers(p Peers) {
 	}
 }
 
-// restart notes that the order of the elements in the kernel map is unknown.
-func (c *Cache) restart() {
-	c.insertions = 0
-	c.evictedAt = 0
-	c.evictions = nil
-}
-
 // changed notes that the store has the new entry e. It counts the change towards the next ranking
 // pass, and updates the key's position. own means that this member wrote e.
 func (c *Cache) changed(slot crdt.Slot, e crdt.Entry, own bool) {

@@ -34,14 +34,14 @@ type Map struct {
 	// FullCopies is how many copies each key has once its entry is written. It is 0 with Options.Apart.
 	FullCopies int
 
-	restored *restored // the state of the agent's earlier run; nil once the first scan is over
+	restored *restored // what the Past says about the kernel map; nil once the first scan is over
 	member   string
 	options  Options
 	totals   *Counts // set if this Map stores the counter totals of a Counts instead of a kernel map's entries
 
-	hadOptions bool  // the Map has or has had an option; some state outlasts the option that made it
+	hasOptions bool  // the options are not plain; comparing them would be too slow for each key
 	array      bool  // the kernel map is an array, whose elements are zeroed instead of deleted
-	unbound    bool  // no kernel map is open at present
+	unbound    bool  // there is no kernel map, see Opening.Closed
 	movedAt    int64 // boot time: when ClocksMoved was last called
 	lastRead   int64 // wall time: entries with an earlier time are late, see late.go
 
@@ -76,10 +76,20 @@ type Counters struct {
 	FutureTimes  uint64 `json:"future_times"`  // entries of other members refused because their time is too far ahead
 }
 
-// New returns the Map for a kernel map of the given shape, with an empty store. member is this member's ID.
+// New is Open for a kernel map without a Past.
 func New(shape mapwatch.Shape, options Options, member string, clock *crdt.Clock, seed maphash.Seed) *Map {
+	return Open(shape, options, member, clock, seed, Past{}, Opening{})
+}
+
+// NewStore returns an empty store for a kernel map of the given shape.
+func NewStore(shape mapwatch.Shape) *crdt.Store {
 	store := crdt.NewStore(shape.KeyBytes, shape.ValueBytes)
 	store.Expect(shape.MaxEntries)
+	return store
+}
+
+// assemble connects the parts of a Map.
+func assemble(store *crdt.Store, shape mapwatch.Shape, options Options, member string, clock *crdt.Clock, seed maphash.Seed) *Map {
 	m := &Map{
 		Store:  store,
 		Lags:   Lags{from: lagOff},
@@ -89,7 +99,7 @@ func New(shape mapwatch.Shape, options Options, member string, clock *crdt.Clock
 	}
 	m.Stamps = Stamps{clock: clock, progress: store.Progress(), member: member, options: &m.options, values: &m.Values}
 	m.Numbers, m.FirstRead = Numbers{m: m}, FirstRead{m: m}
-	m.Loader = LoaderKeys{m: m, starting: true}
+	m.Loader = LoaderKeys{m: m}
 	m.List = List{options: &m.options, store: store, keys: &m.keys, values: &m.Values, capacity: &m.Capacity, conns: &m.Conns, member: member, fixed: m.array}
 	m.Fights = Fights{options: &m.options, store: store, values: &m.Values, member: member}
 	m.Standby = Standby{store: store, keys: &m.keys, member: member}
@@ -107,7 +117,12 @@ func New(shape mapwatch.Shape, options Options, member string, clock *crdt.Clock
 // mergeChange merges an entry into the store. Use it for each version that a program may have caused, here or on another host.
 func (m *Map) mergeChange(e crdt.Entry, now int64) (slot crdt.Slot, won bool, err error) {
 	m.Conns.merging(&e, now)
-	if slot, won, err = m.Store.Merge(e); won {
+	if m.unbound && m.restored.stayed() {
+		slot, won, err = m.mergeUnwritten(e)
+	} else {
+		slot, won, err = m.Store.Merge(e)
+	}
+	if won {
 		m.Conns.merged(slot, e.Deleted)
 	}
 	return slot, won, err

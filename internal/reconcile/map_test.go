@@ -36,7 +36,8 @@ func TestExpireUndoesNothing(t *testing.T) {
 func TestWriteDuringImport(t *testing.T) {
 	m := newMap(Options{})
 	now := int64(time.Hour)
-	m.Rebind(crdt.Timestamp{Wall: now})
+	m = m.reopened(m.options, Opening{})
+	m.Stamps.SetImportTime(crdt.Timestamp{Wall: now})
 	s := m.BeginScan(now, nil, false)
 	// The entry was stamped by a clock that is ahead of this host's.
 	if _, won, err := m.Receive(remoteEntry(1, now+int64(5*time.Second)), "other", false, now+1); err != nil || !won {
@@ -58,7 +59,8 @@ func TestWriteDuringImport(t *testing.T) {
 func TestImportAfterWatermark(t *testing.T) {
 	m := newMap(Options{})
 	now := int64(time.Hour)
-	m.Rebind(crdt.Timestamp{Wall: now})
+	m = m.reopened(m.options, Opening{})
+	m.Stamps.SetImportTime(crdt.Timestamp{Wall: now})
 	m.Stamps.SetWatermark(now + int64(time.Minute))
 	s := m.BeginScan(now, nil, false)
 	m.Scanned(s, number(1), number(1), 1, true, now, now)

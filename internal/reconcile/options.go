@@ -41,7 +41,7 @@ type Options struct {
 	Static      bool // the values have no field that packets change, so Refresh cannot see a use
 }
 
-// Fate is the policy for a change that a program makes on this host.
+// Fate is the policy for a change that a program makes on this host. Agents save the numbers.
 type Fate uint8
 
 const (
@@ -57,14 +57,13 @@ func (f Fate) isLocal() bool { return f == FateStay || f == FateUndo }
 // sendsAll reports whether every local change becomes a version.
 func (o Options) sendsAll() bool { return o.Updates == FateSpread && o.Deletes != FateStay }
 
-// SetOptions replaces the options. Call Reconfigured next if Updates, EvictDeletes or SendOnly has
-// changed, or if Deletes has changed to or from FateStay: the contents of the kernel map still
-// reflect the old options.
+// SetOptions replaces the options that follow from other maps, from the programs or from a handover.
+// Other Policies, or another SendOnly, need a new Map: the contents of the kernel map reflect them.
 func (m *Map) SetOptions(o Options) {
 	m.Conns.optionsChanging(&o)
 	m.options = m.Standby.adjust(o)
 	m.Values.refreshed = o.Refresh > 0
-	m.hadOptions = m.hadOptions || !m.options.isPlain()
+	m.hasOptions = !m.options.isPlain()
 }
 
 // policy returns whether a local change to the content c is replicated, stays local or is undone.

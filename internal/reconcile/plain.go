@@ -13,12 +13,12 @@ import (
 // The shortcuts decide nothing. They stop at the first key for which decide could give another verdict,
 // and leave it to the general methods. TestShortcutsAgree holds that both ways end in the same state.
 
-// IsPlain reports whether the map is a plain hash map in ordinary operation: it has never had an
+// IsPlain reports whether the map is a plain hash map in ordinary operation: it has no
 // option, its bytes need no translation, its first scan is over, and it is not on standby or being
 // taken over.
 func (m *Map) IsPlain() bool {
 	// Scans ask this for each key. With variables for the lines, the compiler would not inline it.
-	return !m.hadOptions &&
+	return !m.hasOptions &&
 		// It is a hash map.
 		!m.array && !m.Capacity.lru && m.totals == nil &&
 		// Its elements travel as they are.

@@ -31,7 +31,7 @@ type twin struct {
 
 func newTwin(shortcuts bool, hashes maphash.Seed) *twin {
 	m := New(mapwatch.Shape{Type: mapwatch.TypeHash, KeyBytes: 8, ValueBytes: 8, MaxEntries: 100}, Options{}, "self", crdt.NewClock(time.Hour), hashes)
-	m.hadOptions = !shortcuts
+	m.hasOptions = !shortcuts
 	m.Lags.Begin(0)
 	return &twin{Map: m, shortcuts: shortcuts, kernel: make(map[string]Content)}
 }

@@ -35,7 +35,7 @@ func (m *Map) HasNoCopy(slot crdt.Slot) bool {
 	if unwritten && m.keys.prior(slot) == absence {
 		return true
 	}
-	return m.restored.mayBeUnwritten(slot) && m.restored.keys[slot].Waiting
+	return m.restored.mayBeUnwritten(slot) && m.restored.keys.at(slot).Waiting
 }
 
 // MayHaveCopy reports whether the kernel map may still have the element that the tombstone in a
@@ -52,5 +52,5 @@ func (m *Map) IsCopy(slot crdt.Slot, value []byte) bool {
 	if m.keys.prior(slot) == m.Values.fingerprint(element) {
 		return true
 	}
-	return m.restored.hasOlder(slot, element) && !m.restored.keys[slot].Waiting
+	return m.restored.hasOlder(slot, element) && !m.restored.keys.at(slot).Waiting
 }

@@ -12,11 +12,7 @@ func TestFoundThenDeletedElsewhere(t *testing.T) {
 	for _, newer := range []bool{false, true} {
 		m := newMap(Options{})
 		start := int64(time.Hour)
-		m.BeginRestore(true, 0)
-		if err := m.Restore(remoteEntry(1, start-int64(time.Minute)), Standing{}); err != nil {
-			t.Fatal(err)
-		}
-		m.EndRestore()
+		m = m.restarted(t, remoteEntry(1, start-int64(time.Minute)), Standing{})
 		m.Scanned(m.BeginScan(start, nil, false), number(1), number(77), 1, true, start, start)
 		m.Imported()
 

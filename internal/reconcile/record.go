@@ -18,6 +18,9 @@ import (
 // is c.Captured as wall time. If the change became the key's entry, Record returns its slot and
 // true. It does not retain the memory of c. With Options.Copies, c.Map is the index of the copy.
 func (m *Map) Record(c mapwatch.Change, wall, now int64) (crdt.Slot, bool) {
+	if m.restored.overrules(&c) {
+		return 0, false
+	}
 	// A delete frees capacity for an entry that the kernel has refused. An eviction frees none,
 	// because the kernel evicts only for inserts.
 	if c.Kind == mapwatch.Deleted && !m.array {

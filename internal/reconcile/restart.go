@@ -6,16 +6,16 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// restored is the state that the agent's earlier run has left. Once the first scan of the kernel map is over, Map.restored is
+// restored is what the Past of a Map says about the kernel map. Once the first scan of the kernel map is over, Map.restored is
 // nil, and its methods return false.
 type restored struct {
 	store  *crdt.Store
 	values *Values
 	member string // this member's ID
 
-	floor int64                  // the earlier run had collected the tombstones up to this wall time
-	same  bool                   // the kernel map is still that of the earlier run; otherwise the age of its contents is unknown
-	keys  map[crdt.Slot]Standing // entries that the kernel may not hold
+	same   bool      // See Opening.Proved. Otherwise the age of the kernel map's contents is unknown.
+	keys   standings // The kernel map may not hold these entries.
+	lacked slotSet   // The kernel map lacked these keys when mergeUnwritten got their entries.
 
 	// moved has one function for each clock change whose outdated times may still be in the kernel map. Given an entry's value,
 	// it returns what a scan reads from an element that was written before that change.
@@ -25,6 +25,7 @@ type restored struct {
 	// missing element. They are set if such a difference is not a new change of a program, for example because the options before
 	// a reload did not replicate such changes.
 	staleValues, staleDeletes bool
+	otherPolicies             bool // One of the two is set because of Opening.Was.
 
 	behind *Behind // nil unless the disk had stalled, so that the saved state lacks recent changes
 
@@ -34,27 +35,15 @@ type restored struct {
 	written map[crdt.Slot][]fingerprint
 }
 
-// stayed reports whether the kernel map is still the one of the earlier run.
+// stayed reports whether the Past proves what the kernel map had.
 func (r *restored) stayed() bool { return r != nil && r.same }
 
-// replaced reports whether the kernel map is another one than that of the earlier run.
+// replaced reports whether the Past has entries, and proves nothing about the kernel map.
 func (r *restored) replaced() bool { return r != nil && !r.same }
-
-// obsolete reports whether e is a saved tombstone that need not be restored, because the store would collect it at once. The
-// on-disk journal of a busy map has more such tombstones than the store ever held at one time, and the store would not release
-// the memory that they took.
-func (r *restored) obsolete(e crdt.Entry, s Standing) bool {
-	applied := r.same && !s.Waiting && len(s.Older) == 0
-	return applied && e.Deleted && !Dropped(e) && r.floor > 0 && e.Version.Time.Wall <= r.floor
-}
 
 // mayBeUnwritten reports whether the earlier run may have failed to write the entry in a slot to the kernel map.
 func (r *restored) mayBeUnwritten(slot crdt.Slot) bool {
-	if r == nil {
-		return false
-	}
-	_, mayBeUnwritten := r.keys[slot]
-	return mayBeUnwritten
+	return r != nil && r.keys.unwritten.has(slot)
 }
 
 // hasOlder reports whether kernel, the content that a scan has read, is older than the restored entry in slot. If not, a program
@@ -66,7 +55,7 @@ func (r *restored) hasOlder(slot crdt.Slot, kernel Content) bool {
 	if kernel.Present && r.staleValues || !kernel.Present && r.staleDeletes {
 		return true
 	}
-	s := r.keys[slot]
+	s := r.keys.at(slot)
 	holds := func(older Content) bool { return r.values.holds(kernel, older) || r.holdsMoved(kernel, older) }
 	return s.Waiting || slices.ContainsFunc(s.Older, holds) || r.hasMoved(slot, kernel)
 }
@@ -96,41 +85,53 @@ func (r *restored) holdsMoved(kernel, c Content) bool {
 	return false
 }
 
-// BeginRestore announces that Restore is about to get the entries of an earlier run. same says whether the kernel map is still
-// that of the earlier run. floor is the wall time up to which that run had collected tombstones. moved has one function for each
-// clock change after which the kernel map may still hold outdated times, the latest last. These are the functions that were
-// passed to ClocksMoved.
-func (m *Map) BeginRestore(same bool, floor int64, moved ...func(dst, value []byte) []byte) {
-	m.restored = &restored{
-		store: m.Store, values: &m.Values, member: m.member,
-		floor: floor, same: same, keys: make(map[crdt.Slot]Standing), moved: moved,
+// restore prepares the first scan of a Map whose Past has entries.
+func (m *Map) restore(past *Past, how Opening) {
+	r := &restored{store: m.Store, values: &m.Values, member: m.member, same: how.Proved, moved: how.Moved}
+	m.restored = r
+	if r.same {
+		r.keys = past.standings
+		r.behind = past.Behind
+		r.overrule(how.Was, m.Policies())
+	}
+	if r.isBehind() && r.behind.TookOver {
+		r.staleDeletes = true
+	}
+	for slot := range m.Store.Slots() {
+		e, known := m.Store.At(slot)
+		if !known {
+			continue
+		}
+		m.LRU.restored(slot, &e)
+		if r.same {
+			m.resumeStanding(slot, &e)
+		} else if !e.Deleted {
+			m.assumeUnwritten(slot, &e)
+		}
 	}
 }
 
-// Restore merges one entry of an earlier run. The Map retains the memory of s. The error wraps crdt.ErrShape if the entry does
-// not fit the map.
-func (m *Map) Restore(e crdt.Entry, s Standing) error {
-	if m.totals != nil {
-		return m.totals.restore(e)
+// overrule makes the entries win over the differences that the earlier policies did not replicate.
+// Such a difference, like a delete that stayed on this host, can be of any age.
+func (r *restored) overrule(was *Policies, is Policies) {
+	if was == nil {
+		return
 	}
-	if b := m.restored.behind; b != nil {
-		if b.wouldExpire(e, &m.options) {
-			return nil
-		}
-		s.Waiting = s.Waiting && !b.TookOver
+	deletesWereLocal := was.Deletes.isLocal() && was.Deletes != is.Deletes
+	evictionsWereLocal := is.EvictDeletes && !was.EvictDeletes
+	r.staleValues = was.Updates.isLocal() && was.Updates != is.Updates
+	r.staleDeletes = deletesWereLocal || evictionsWereLocal
+	r.otherPolicies = r.staleValues || r.staleDeletes
+}
+
+// resumeStanding reduces the Standing of an entry to what the first scan needs.
+func (m *Map) resumeStanding(slot crdt.Slot, e *crdt.Entry) {
+	r := m.restored
+	s := r.keys.at(slot)
+	if r.isBehind() && r.behind.TookOver {
+		s.Waiting = false
 	}
-	if m.restored.obsolete(e, s) && !m.fillsInitial() {
-		return nil
-	}
-	slot, won, err := m.Store.Merge(e)
-	if err != nil || !won {
-		return err
-	}
-	if !s.isPlain() {
-		m.keys.saved.noted.add(slot)
-	}
-	m.LRU.restored(slot, &e)
-	if Dropped(e) {
+	if Dropped(*e) {
 		// The entry was dropped from the store to save memory, and its element stayed in the kernel map. The element's content
 		// must not count as a new change.
 		s.Waiting = s.Waiting || s.Outlived
@@ -139,72 +140,57 @@ func (m *Map) Restore(e crdt.Entry, s Standing) error {
 	// concurrent older write may have replaced it in the kernel. A tombstone that is old enough to be collected may have come
 	// from another member, even in this member's name. And if the kernel map has several copies of a key, only one of them had
 	// the entry.
-	learned := e.Deleted && e.Version.Time.Wall <= m.restored.floor
+	learned := e.Deleted && e.Version.Time.Wall <= m.Store.Progress().Floor()
 	ours := e.Version.Member == m.member && !learned && !s.Outlived && !m.options.Copies
-	m.Conns.restored(slot, &e, ours, s.Outlived)
-	if m.restored.same && (s.Waiting || len(s.Older) > 0 && !ours) {
-		m.restored.keys[slot] = s
-	} else if m.restored.same && m.options.Copies && !m.Capacity.lru && !m.restored.isBehind() {
+	m.Conns.restored(slot, e, ours, s.Outlived)
+	if s.Waiting || (len(s.Older) > 0 && !ours) {
+		r.keys.set(slot, s)
+		return
+	}
+	r.keys.remove(slot)
+	if m.options.Copies && !m.Capacity.lru && !r.isBehind() {
 		m.keys.copied.add(slot)
 	}
-	return nil
 }
 
-// EndRestore notes that Restore has received every entry of the earlier run.
-func (m *Map) EndRestore() {
-	if m.totals != nil {
-		m.restored = nil
-	} else if !m.restored.same {
-		m.assumeEmpty()
+// assumeUnwritten marks a live entry as not yet written, until the first scan shows what the kernel map really holds.
+//
+// If there is no kernel map yet, the map to come may hold the entry's present value. The tombstone of a key that is deleted
+// meanwhile is then kept until the first scan, so that the old value cannot return.
+func (m *Map) assumeUnwritten(slot crdt.Slot, e *crdt.Entry) {
+	prior := absence
+	if m.unbound {
+		prior = m.Values.fingerprint(contentOf(*e))
 	}
+	m.keys.wait(slot, prior)
+}
+
+// mergeUnwritten merges an entry into a closed Map whose kernel map may return. The entry then wins over
+// its element, because a program's change there is of unknown age, and may be only a packet's timestamp.
+func (m *Map) mergeUnwritten(e crdt.Entry) (slot crdt.Slot, won bool, err error) {
+	cur, known := m.Store.Get(e.Key)
+	slot, won, err = m.Store.Merge(e)
+	if !won {
+		return slot, false, err
+	}
+	r := m.restored
+	if !r.mayBeUnwritten(slot) {
+		r.lacked.put(slot, !known || cur.Deleted)
+	}
+	// A key that comes and goes meanwhile must not keep its tombstone.
+	r.keys.set(slot, Standing{Waiting: !e.Deleted || !r.lacked.has(slot)})
+	return slot, true, nil
 }
 
 // Imported notes that the first scan of the kernel map is over.
 func (m *Map) Imported() {
 	m.Conns.importEnding()
-	m.restored, m.FirstRead.earlier = nil, nil
-	m.FirstRead.added = nil
+	m.restored = nil
 	m.LRU.imported()
 	m.Conns.imported()
+	m.FirstRead.earlier = nil
+	m.FirstRead.converted = Converted{}
 	m.restateImported()
-}
-
-// Refilling reports whether the kernel map is another one than that of the entries, and its first scan is not over.
-func (m *Map) Refilling() bool { return m.restored.replaced() }
-
-// Unbind notes that there is no kernel map. The Map goes on merging entries, but writes nothing.
-func (m *Map) Unbind() { m.unbound = true }
-
-// Rebind switches to another kernel map, whose contents are unknown until its first scan. If that scan finds an element for which
-// the store has no entry, the element's version gets the time t.
-func (m *Map) Rebind(t crdt.Timestamp) {
-	m.Backlog.clear()
-	m.cpus = cpuNotes{}
-	m.Conns.rebound()
-	m.LRU.rebound()
-	m.Unsettled.clear()
-	m.out.Lookup = m.out.Lookup[:0]
-	m.Stamps.SetImportTime(t)
-	m.unbound = false
-	m.BeginRestore(false, m.Store.Progress().Floor())
-	m.Loader.begin()
-	m.assumeEmpty()
-}
-
-// assumeEmpty marks every live entry as not yet written, until the first scan shows what the kernel map really holds.
-//
-// If there is no kernel map yet, assumeEmpty also notes that the map to come may hold each entry's present value. The tombstone of
-// a key that is deleted meanwhile is then kept until the first scan, so that the old value cannot return.
-func (m *Map) assumeEmpty() {
-	prior := absence
-	for slot := range m.Store.Slots() {
-		if e, known := m.Store.At(slot); known && !e.Deleted {
-			if m.unbound {
-				prior = m.Values.fingerprint(contentOf(e))
-			}
-			m.keys.wait(slot, prior)
-		}
-	}
 }
 
 // overwrite queues an entry to be written over the older content that the first scan has read.

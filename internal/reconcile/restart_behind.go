@@ -1,6 +1,10 @@
 package reconcile
 
-import "github.com/mapgossip/mapgossip/crdt"
+import (
+	"time"
+
+	"github.com/mapgossip/mapgossip/crdt"
+)
 
 // A saved state is behind if the agent went on while its disk stalled. The saved versions are true, but
 // a difference between the kernel map and a saved entry is undated: a program may have made it, or the
@@ -27,15 +31,6 @@ type undated struct {
 	version crdt.Version
 }
 
-// RestoreBehind announces that the saved entries lack the latest changes of the kernel map, because
-// the disk had stalled. Call it directly after BeginRestore.
-func (m *Map) RestoreBehind(b Behind) {
-	if r := m.restored; r.stayed() {
-		r.behind = &b
-		r.staleDeletes = b.TookOver
-	}
-}
-
 func (r *restored) isBehind() bool { return r != nil && r.behind != nil }
 
 // completeUntil returns the wall time up to which a member's saved state has the writes of all members.
@@ -48,10 +43,10 @@ func (b *Behind) completeUntil(member string) int64 {
 	return b.Progress.Floor
 }
 
-// wouldExpire reports whether a saved entry is old enough to expire at once. Its element may still
-// be in use, because the disk may have missed the entry's later versions.
-func (b *Behind) wouldExpire(e crdt.Entry, o *Options) bool {
-	return !e.Deleted && o.Expire > 0 && ageOf(e.Version, b.Now) >= o.Expire
+// WouldExpire reports whether a saved entry is old enough to expire at once. Its element may still
+// be in use, because the disk may have missed the entry's later versions. b may be nil.
+func (b *Behind) WouldExpire(e crdt.Entry, expire time.Duration) bool {
+	return b != nil && !e.Deleted && expire > 0 && ageOf(e.Version, b.Now) >= expire
 }
 
 // noteUndated handles a difference between the kernel map and a saved state that lacks recent

@@ -16,7 +16,7 @@ import (
 // map must be written. A second replay of a record changes nothing.
 
 // ExpectReplay announces that a pinned ring buffer has records of changes from before this run,
-// which began at the boot time now. Call it after EndRestore. It reports whether the Map needs
+// which began at the boot time now. Call it after Open. It reports whether the Map needs
 // these records before its first scan.
 func (m *Map) ExpectReplay(now int64) bool {
 	if m.restored.stayed() {
@@ -24,6 +24,12 @@ func (m *Map) ExpectReplay(now int64) bool {
 		m.restored.written = make(map[crdt.Slot][]fingerprint)
 	}
 	return m.restored.stayed()
+}
+
+// overrules reports whether a record is from before this run, and may be of a change that the earlier
+// policies kept on this host. The first scan then judges the key.
+func (r *restored) overrules(c *mapwatch.Change) bool {
+	return r != nil && r.otherPolicies && c.Captured <= r.began
 }
 
 // replays reports whether the order of a recorded change and the saved entry in slot is unknown.
@@ -52,7 +58,7 @@ func (m *Map) replay(c *mapwatch.Change, slot crdt.Slot, same bool, crossed []fi
 	written, seen := r.written[slot]
 	if !seen {
 		written = append(written, m.Values.fingerprint(contentOf(cur)))
-		for _, older := range r.keys[slot].Older {
+		for _, older := range r.keys.at(slot).Older {
 			written = append(written, m.Values.fingerprint(older))
 		}
 	}

@@ -35,11 +35,7 @@ func TestReplay(t *testing.T) {
 	} {
 		m := newMap(Options{})
 		e := crdt.Entry{Key: number(1), Value: number(1), Version: crdt.Version{Time: crdt.Timestamp{Wall: saved}, Member: test.member}}
-		m.BeginRestore(true, 0)
-		if err := m.Restore(e, test.standing); err != nil {
-			t.Fatal(err)
-		}
-		m.EndRestore()
+		m = m.restarted(t, e, test.standing)
 		m.ExpectReplay(began)
 		if test.inherited && test.made > 0 { // The earlier run has given a later version to another key.
 			if err := m.Stamps.clock.Resume(crdt.Timestamp{Wall: saved + 100}, began); err != nil {

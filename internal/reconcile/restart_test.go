@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"hash/maphash"
 	"testing"
 	"time"
 
@@ -8,26 +9,42 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-func TestRestoreSkipsObsoleteTombstones(t *testing.T) {
+// hashShape is the shape of the maps that newMap makes.
+var hashShape = mapwatch.Shape{Type: mapwatch.TypeHash, KeyBytes: 8, ValueBytes: 8}
+
+// reopened closes m, and returns the Map that continues it.
+func (m *Map) reopened(options Options, how Opening) *Map {
+	next := Open(hashShape, options, m.member, m.Stamps.clock, maphash.MakeSeed(), m.Close(), how)
+	next.NoRecords = m.NoRecords
+	return next
+}
+
+// restarted returns the Map that a start opens in place of m, with one saved entry and the same kernel map.
+func (m *Map) restarted(t *testing.T, e crdt.Entry, s Standing) *Map {
+	t.Helper()
+	past := Past{Store: m.Store, Complete: true}
+	if _, err := past.Add(e, s); err != nil {
+		t.Fatal(err)
+	}
+	return Open(hashShape, m.options, m.member, m.Stamps.clock, maphash.MakeSeed(), past, Opening{Proved: true})
+}
+
+func TestObsoleteTombstones(t *testing.T) {
 	for name, c := range map[string]struct {
-		same     bool
 		floor    int64
 		member   string
 		standing Standing
-		slots    crdt.Slot
+		obsolete bool
 	}{
-		"obsolete":           {true, 5, "other", Standing{}, 0},
-		"above the floor":    {true, 4, "other", Standing{}, 1},
-		"another kernel map": {false, 5, "other", Standing{}, 1},
-		"refused":            {true, 5, "other", Standing{Waiting: true}, 1},
-		"being written":      {true, 5, "other", Standing{Older: []Content{{Present: true}}}, 1},
-		"a drop":             {true, 5, dropMember, Standing{}, 1},
+		"obsolete":        {5, "other", Standing{}, true},
+		"above the floor": {4, "other", Standing{}, false},
+		"refused":         {5, "other", Standing{Waiting: true}, false},
+		"being written":   {5, "other", Standing{Older: []Content{{Present: true}}}, false},
+		"a drop":          {5, dropMember, Standing{}, false},
 	} {
-		m := benchMap()
-		m.BeginRestore(c.same, c.floor)
 		e := crdt.Entry{Key: make([]byte, benchKey), Deleted: true, Version: crdt.Version{Time: crdt.Timestamp{Wall: 5}, Member: c.member}}
-		if err := m.Restore(e, c.standing); err != nil || m.Store.Slots() != c.slots {
-			t.Errorf("%s: %d slots, want %d; error %v", name, m.Store.Slots(), c.slots, err)
+		if got := IsObsolete(e, c.standing, c.floor); got != c.obsolete {
+			t.Errorf("%s: obsolete is %t", name, got)
 		}
 	}
 }

@@ -103,7 +103,7 @@ func (m *Map) Scanned(s *Scan, keys, values []byte, n int, importing bool, at, n
 			m.Rechecks.postpone(slot)
 		}
 		if importing && known && !m.restored.stayed() {
-			m.FirstRead.takeAdded(slot, kernel)
+			m.FirstRead.compareConverted(slot, kernel)
 			m.FirstRead.saw(slot, kernel)
 			m.Loader.found(slot, kernel)
 		}

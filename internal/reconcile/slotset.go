@@ -26,6 +26,15 @@ func (s slotSet) remove(slot crdt.Slot) {
 	}
 }
 
+// put adds or removes a slot.
+func (s *slotSet) put(slot crdt.Slot, in bool) {
+	if in {
+		s.add(slot)
+	} else {
+		s.remove(slot)
+	}
+}
+
 func (s slotSet) has(slot crdt.Slot) bool { return s.word(int(slot/64))&(1<<(slot%64)) != 0 }
 
 // word returns the bits of the 64 slots from 64*i on.

@@ -33,6 +33,76 @@ func (b *Backlog) Standing(slot crdt.Slot, e crdt.Entry) Standing {
 // isPlain reports whether the kernel has the entry, as far as the Standing says.
 func (s Standing) isPlain() bool { return !s.Waiting && !s.Outlived }
 
+// isUnwritten reports whether the kernel map may hold something older than the entry.
+func (s Standing) isUnwritten() bool { return s.Waiting || len(s.Older) > 0 }
+
+// standings has a Standing for each slot. It uses sets, because all entries of a large map can wait.
+type standings struct {
+	unwritten, waiting, outlived slotSet
+	older                        map[crdt.Slot][]Content
+}
+
+func (all *standings) at(slot crdt.Slot) Standing {
+	s := Standing{Waiting: all.waiting.has(slot), Outlived: all.outlived.has(slot)}
+	if all.unwritten.has(slot) {
+		s.Older = all.older[slot]
+	}
+	return s
+}
+
+func (all *standings) set(slot crdt.Slot, s Standing) {
+	all.unwritten.put(slot, s.isUnwritten())
+	all.waiting.put(slot, s.Waiting)
+	all.outlived.put(slot, s.Outlived)
+	if len(s.Older) == 0 {
+		delete(all.older, slot)
+		return
+	}
+	if all.older == nil {
+		all.older = make(map[crdt.Slot][]Content)
+	}
+	all.older[slot] = s.Older
+}
+
+func (all *standings) remove(slot crdt.Slot) {
+	if all.unwritten.has(slot) || all.outlived.has(slot) {
+		all.set(slot, Standing{})
+	}
+}
+
+// addStandings adds what the Map knows of its kernel map to the standings of its Past.
+func (m *Map) addStandings(all *standings) {
+	add := func(slot crdt.Slot) {
+		e, known := m.Store.At(slot)
+		if !known || all.unwritten.has(slot) {
+			return
+		}
+		if s := m.liveStanding(slot, e); !s.isPlain() {
+			all.set(slot, s)
+		}
+	}
+	for slot := range m.Store.Slots() {
+		if (m.keys.waits(slot) && !m.unbound) || m.keys.alsoPreexisting(slot) {
+			add(slot)
+		}
+	}
+	for key := range m.Unsettled.keys {
+		if slot, known := m.Store.Find([]byte(key)); known && !m.unbound {
+			add(slot)
+		}
+	}
+}
+
+// liveStanding returns the Standing of e, the entry in slot, between two iterations. A write that is
+// still pending then waits for a lookup or a retry.
+func (m *Map) liveStanding(slot crdt.Slot, e crdt.Entry) Standing {
+	s := m.Backlog.Standing(slot, e)
+	if pending, _ := m.Backlog.Lacks(slot); pending && !s.Outlived {
+		return Standing{Waiting: true}
+	}
+	return s
+}
+
 // savedStandings keeps the Standings on disk from getting out of date. An outdated one does harm: if
 // the disk says that an entry waits although the kernel has it, the next run overwrites what programs
 // wrote while the agent was down.
@@ -58,28 +128,39 @@ func (s *savedStandings) arrived(slot crdt.Slot) {
 // in a slot of Ready.Save.
 func (m *Map) JournalStanding(slot crdt.Slot, e crdt.Entry) Standing {
 	s := m.Backlog.Standing(slot, e)
-	if s.isPlain() {
-		m.keys.saved.noted.remove(slot)
-	} else {
-		m.keys.saved.noted.add(slot)
+	switch {
+	case m.unbound && m.restored.stayed():
+		s = m.restored.keys.at(slot)
+	case s.isPlain() && m.hidesAbsence(slot, e):
+		s = Standing{Waiting: true}
 	}
+	m.keys.saved.noted.put(slot, !s.isPlain())
 	return s
+}
+
+// hidesAbsence reports whether the journal would suggest that the kernel map has had a key whose write
+// is still to come. The next run assumes that of this member's entries, and of a key with an earlier entry.
+func (m *Map) hidesAbsence(slot crdt.Slot, e crdt.Entry) bool {
+	if m.keys.prior(slot) != absence || e.Deleted || m.unbound {
+		return false
+	}
+	isEdit := e.Version.Member == m.member && m.keys.is(slot, flagFresh)
+	return isEdit || m.restored.mayBeUnwritten(slot) || m.keys.saved.noted.has(slot)
 }
 
 // SnapshotStanding returns the Standing that the caller must write into a snapshot with e, the entry
 // in slot. imported says whether the first scan of the kernel map is over.
 func (m *Map) SnapshotStanding(slot crdt.Slot, e crdt.Entry, imported bool) Standing {
-	s := m.Backlog.Standing(slot, e)
-	pending, _ := m.Backlog.Lacks(slot)
+	var s Standing
 	switch {
-	case !imported && m.restored.mayBeUnwritten(slot) && !Dropped(e):
-		s = m.restored.keys[slot]
-	case !imported:
+	case imported:
+		s = m.liveStanding(slot, e)
+	case m.restored.mayBeUnwritten(slot) && !Dropped(e):
+		s = m.restored.keys.at(slot)
+	default:
 		// Every entry may wait until the first scan, which is not worth saving. A tombstone that only
 		// trims an LRU map's store leaves the element in the kernel map.
 		s = Standing{Waiting: m.keys.is(slot, flagFailed), Outlived: Dropped(e)}
-	case pending && !s.Outlived:
-		s = Standing{Waiting: true}
 	}
 	// A snapshot can fail, so a plain Standing in it does not take an entry out of the set.
 	if !s.isPlain() {

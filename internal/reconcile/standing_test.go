@@ -11,12 +11,8 @@ import (
 // restoredWaiting returns a Map before its first scan, whose only entry was saved as waiting.
 func restoredWaiting(t *testing.T, now int64) (*Map, crdt.Slot, crdt.Entry) {
 	m := newMap(Options{})
-	m.BeginRestore(true, 0)
 	e := remoteEntry(1, now)
-	if err := m.Restore(e, Standing{Waiting: true}); err != nil {
-		t.Fatal(err)
-	}
-	m.EndRestore()
+	m = m.restarted(t, e, Standing{Waiting: true})
 	slot, _ := m.Store.Find(e.Key)
 	return m, slot, e
 }

@@ -88,7 +88,7 @@ type Values struct {
 // in which a is later, it returns the latest wall time, and by how much that time is ahead of b's.
 // It returns 0 if there is no such field. A nil b has no times.
 //
-// Call SetNormal before the first event, or before Map.Rebind or Map.Reopened.
+// Call SetNormal before the first event.
 func (v *Values) SetNormal(normal, steady func(dst, value []byte) []byte, later func(a, b []byte) (int64, time.Duration)) {
 	v.normal = normal
 	v.steady = steady

@@ -59,9 +59,9 @@ var chaosPlants = []chaosPlant{
 	},
 	{
 		name:  "an emptied replaced map is believed",
-		file:  "../../node/disk.go",
-		old:   "same := b.hasKernelMap(was.kernelMap(), d.boot())",
-		new:   "same := b.hasKernelMap(kernelMapID{was.Boot, b.Shape.ID}, d.boot())",
+		file:  "../../node/begin.go",
+		old:   "sameMap := p.hadKernelMap(boot, b.Shape.ID)",
+		new:   "sameMap := p.hadKernelMap(boot, p.ID)",
 		story: "map-replaced-while-the-agent-is-down.txt",
 		rule:  "invented",
 	},

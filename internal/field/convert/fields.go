@@ -23,17 +23,26 @@ func (d declared) nameOf(text string) string {
 	return cmp.Or(member{Layout: d.value}.pathTo("value", 8*at, 8*bytes), text)
 }
 
-// pairFields checks that the declared fields have followed their members, and returns Plan.columns.
-func (p *pairing) pairFields(from, to declared) (columns []int, err error) {
-	was, is := schema.Describe(from.fields), schema.Describe(to.fields)
-	if len(was.Translated) != len(is.Translated) {
-		return nil, errors.New("a translated field, such as a time, was added or removed")
-	}
-	for i, field := range was.Translated {
-		if schema.Relocate(field, p.moved) != is.Translated[i] {
-			return nil, fmt.Errorf("the field %s has changed its size, its declaration, or its order among the translated fields", from.nameOf(field))
+// pairTranslated checks that the translated fields have followed their members, and returns Plan.Declared.
+func (p *pairing) pairTranslated(from, to declared) ([]string, error) {
+	is := schema.Describe(to.fields).Translated
+	var moved []string
+	for _, field := range schema.Describe(from.fields).Translated {
+		moved = append(moved, schema.Relocate(field, p.moved))
+		if _, follows := schema.Added(moved, is[:slices.Index(is, moved[len(moved)-1])+1]); !follows {
+			return nil, fmt.Errorf("the field %s is gone, or has changed its size, its declaration, or its order among the translated fields", from.nameOf(field))
 		}
 	}
+	added, ok := schema.Added(moved, is)
+	if !ok {
+		return nil, errors.New("the option only was added")
+	}
+	return added, nil
+}
+
+// pairCounters checks that the counters have followed their members, and returns Plan.Columns.
+func (p *pairing) pairCounters(from, to declared) (columns []int, err error) {
+	was, is := schema.Describe(from.fields), schema.Describe(to.fields)
 	moved := make([]string, len(was.Counters))
 	for i, c := range was.Counters {
 		moved[i] = schema.Relocate(c.Text, p.moved)

@@ -51,8 +51,8 @@ func TestMapTypeAlone(t *testing.T) {
 		}
 		old := []byte("0123456789abcdef")
 		value, err := plan.Value(nil, old)
-		if share := plan.Share(nil, old[:8]); err != nil || !bytes.Equal(value, old) || !bytes.Equal(share, old[:8]) {
-			t.Errorf("%s: the value is %q (%v), and the share %q", name, value, err, share)
+		if err != nil || !bytes.Equal(value, old) {
+			t.Errorf("%s: the value is %q (%v)", name, value, err)
 		}
 	}
 }

@@ -27,7 +27,8 @@ type Plan struct {
 	numbers    []number
 	cut        []cut
 	added      []byte
-	columns    []int // columns has the old index of each number in a share, or -1.
+	declared   []string
+	columns    []int
 	capacity   capacity
 }
 
@@ -52,23 +53,29 @@ func Compile(from, to Layout) (*Plan, error) {
 		return nil, err
 	}
 	// Other keys could collide, and the prefixes of a trie would shift.
-	if !SameKey(from, to) {
+	if !sameKeyType(from, to) {
 		return nil, errors.New("the key has changed")
 	}
 	value, err := pairTypes("value", &was.Value, &is.Value)
 	if err != nil {
 		return nil, err
 	}
-	columns, err := value.pairFields(declared{&was.Value, from.Fields}, declared{&is.Value, to.Fields})
+	before, after := declared{&was.Value, from.Fields}, declared{&is.Value, to.Fields}
+	fields, err := value.pairTranslated(before, after)
+	if err != nil {
+		return nil, err
+	}
+	columns, err := value.pairCounters(before, after)
 	if err != nil {
 		return nil, err
 	}
 	// In the shared form, the names and short times of translated fields follow the struct.
 	appended := run{from: was.Value.Bytes, to: is.Value.Bytes, length: from.ValueBytes - was.Value.Bytes}
-	if appended.length < 0 || appended.length != to.ValueBytes-is.Value.Bytes {
+	valueBytes := is.Value.Bytes + appended.length
+	if appended.length < 0 || valueBytes > to.ValueBytes || (valueBytes < to.ValueBytes && len(fields) == 0) {
 		return nil, errors.New("the types (BTF) do not describe the whole value")
 	}
-	p := &Plan{valueBytes: to.ValueBytes, numbers: value.numbers, cut: value.cut, columns: columns, capacity: capacityOf(from, to)}
+	p := &Plan{valueBytes: valueBytes, numbers: value.numbers, cut: value.cut, declared: fields, columns: columns, capacity: capacityOf(from, to)}
 	for at := range is.Value.Bytes {
 		p.compileByte(at, value.source[8*at:][:8])
 	}
@@ -157,18 +164,23 @@ func (p *Plan) MayFail() bool { return len(p.numbers)+len(p.cut) > 0 || p.capaci
 // The caller must not change the result.
 func (p *Plan) Added() []byte { return p.added }
 
-// totalBytes is the size of one number in a share, see reconcile.Counts.
-const totalBytes = 8
-
-// Share appends the conversion of what one host has added to the counters of an element. A new counter
-// gets 0. old must have the numbers of the first layout.
-func (p *Plan) Share(dst, old []byte) []byte {
-	for _, column := range p.columns {
-		if column < 0 {
-			dst = append(dst, make([]byte, totalBytes)...)
-		} else {
-			dst = append(dst, old[totalBytes*column:][:totalBytes]...)
+// Resized marks the bits of a converted value that belong to numbers with another size or sign.
+func (p *Plan) Resized() []byte {
+	mask := make([]byte, p.valueBytes)
+	for _, n := range p.numbers {
+		for bit := n.to.offset; n.renumbered == nil && bit < n.to.offset+n.to.bits(); bit++ {
+			mask[bit/8] |= maskOf(bit)
 		}
 	}
-	return dst
+	return mask
 }
+
+// ValueBytes returns the size of a result of Value.
+func (p *Plan) ValueBytes() int { return p.valueBytes }
+
+// Declared returns the translated fields that only the new layout has. Value leaves them to a
+// schema.Addition, because their translation depends on the host.
+func (p *Plan) Declared() []string { return p.declared }
+
+// Columns returns for each number in a share of the new layout its index in the old one, or -1.
+func (p *Plan) Columns() []int { return p.columns }

@@ -172,10 +172,10 @@ func TestRefusedLayouts(t *testing.T) {
 		{withKey(wide("x y")), withKey(wide("y x")), "the key has changed"},
 		{withKey(record(field("x", unsigned(4)), field("pad", unsigned(4)))), withKey(wide("x")), "the key has changed"},
 		{withKey(enum("A", "B")), withKey(enum("B", "A")), "the key has changed"},
-		{of("a"), of("a b", "value.b: time"), "was added or removed"},
+		{of("a b", "value.b: time"), of("a b c"), "the field value.b is gone"},
 		{of("a b", "value.a: time"), of("a b c", "value.b: time"), "has changed"},
 		{of("a b", "value.a: time", "value.b: time"), of("b a c", "value.a: time", "value.b: time"), "its order"},
-		{layoutOf(t, short, "value.a: interface"), of("a", "value.a: interface"), "the field value.a has changed its size"},
+		{layoutOf(t, short, "value.a: interface"), of("a", "value.a: interface"), "the field value.a is gone, or has changed its size"},
 		{of("a b c", "value.a: time when b=1"), of("a b c d", "value.a: time when c=1"), "its declaration"},
 		{of("a"), of("b a", "value.a: count"), "the counter value.a is an old member that was no counter"},
 		{of("a", "value.a: count"), of("a b"), "is no counter now"},
@@ -217,16 +217,16 @@ func TestFieldsFollowTheirMembers(t *testing.T) {
 	if want := append(numbers(6, 0, 4, 2, 1, 3, 5), name...); err != nil || !bytes.Equal(got, want) {
 		t.Errorf("the value is %x (%v), want %x", got, err, want)
 	}
-	if got, want := plan.Share(nil, numbers(100, 7)), numbers(7, 0, 100); !bytes.Equal(got, want) {
-		t.Errorf("the share is %x, want %x", got, want)
+	if got, want := plan.Columns(), []int{1, -1, 0}; !slices.Equal(got, want) {
+		t.Errorf("the columns are %v, want %v", got, want)
 	}
 
 	plan, err = Compile(layoutOf(t, wide("n t"), "value.n: count since t"), layoutOf(t, wide("t a n"), "value.n: count since t"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got, want := plan.Share(nil, numbers(3, 4)), numbers(3, 4); !bytes.Equal(got, want) {
-		t.Errorf("the share of a window is %x, want %x", got, want)
+	if got, want := plan.Columns(), []int{0, 1}; !slices.Equal(got, want) {
+		t.Errorf("the columns of a window are %v, want %v", got, want)
 	}
 }
 

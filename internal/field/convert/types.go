@@ -33,10 +33,12 @@ func Layouts(text string) (key, value layout.Layout) {
 }
 
 // SameKey reports whether the types prove that the keys of two layouts mean the same.
-func SameKey(from, to Layout) bool {
+func SameKey(from, to Layout) bool { return from.KeyBytes == to.KeyBytes && sameKeyType(from, to) }
+
+func sameKeyType(from, to Layout) bool {
 	was, _ := Layouts(from.Types)
 	is, _ := Layouts(to.Types)
-	if !was.Known() || !is.Known() || from.KeyBytes != to.KeyBytes {
+	if !was.Known() || !is.Known() {
 		return false
 	}
 	removeSentinels(&was)

@@ -174,6 +174,7 @@ func (l *list) addConverted(e *dumpedEntry, key, value dumpedPart, sameFields bo
 	if key.Now == nil || value.Now == nil {
 		return l.errSizes(f.Shape.KeyBytes, f.Shape.ValueBytes)
 	}
+	l.ofFormerLayout = true
 	key.Now = f.Shape.Canonical(key.Now)
 	if err := keytext.CheckRange(key.Now, &f.Shape); err != nil {
 		return err

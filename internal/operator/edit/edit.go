@@ -67,6 +67,9 @@ type Map struct {
 	// Call runs f in one iteration of the event loop. It fails if the kernel map was replaced since
 	// the operation began.
 	Call func(ctx context.Context, f func(Iteration)) error
+
+	// LoadedFormerLayout is set by Load if the file is an agent's saved dump, or any dump of another layout.
+	LoadedFormerLayout bool
 }
 
 // Iteration gives access to a map during one iteration of the event loop.
@@ -155,6 +158,7 @@ func (m *Map) Load(ctx context.Context, file io.Reader, o Options) (Report, erro
 		return Report{}, context.Cause(ctx)
 	}
 	if fault == nil {
+		m.LoadedFormerLayout = l.ofFormerLayout
 		report, err := m.write(ctx, l, o)
 		var refused *refusal
 		if !errors.As(err, &refused) {

@@ -35,6 +35,7 @@ type list struct {
 
 	hasValues, hasDeletes bool
 	isDump, isPut         bool
+	ofFormerLayout        bool // See Map.LoadedFormerLayout.
 	refused               bool // refused means that a line was bad, and the rest is read only for renewals.
 	otherFamily, excepted int
 	expanded              int // expanded counts the keys that prefixes stand for, beyond one for each line.

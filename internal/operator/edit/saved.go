@@ -31,6 +31,7 @@ func (l *list) noteVersion(saved savedVersion, at time.Time) error {
 	if !saved.KeepsVersion {
 		return nil
 	}
+	l.ofFormerLayout = true
 	version := crdt.Version{Member: saved.Node, Time: crdt.Timestamp{Wall: at.UnixNano(), Logical: saved.Logical}}
 	if saved.Found {
 		version.Time.Wall = 0

@@ -117,11 +117,11 @@ func (l *listing) lookUp(ctx context.Context, keys [][]byte) error {
 // each calls visit with the matches of each chunk that has any. They are valid until visit returns.
 func (l *listing) each(ctx context.Context, visit func([]reconcile.Copy) error) error {
 	var c chunk
-	for isLast := false; !isLast; {
+	var entryless reconcile.Walk
+	for !entryless.Done {
 		if ctx.Err() != nil { // Read can succeed although ctx has ended.
 			return context.Cause(ctx)
 		}
-		isLast = len(l.unread) == 0
 		var kernel hostmap.Map
 		err := l.from.Read(ctx, func(m Map) error {
 			if m.Shape.KeyBytes != l.shared.KeyBytes || m.Shape.ValueBytes != l.shared.ValueBytes {
@@ -130,8 +130,8 @@ func (l *listing) each(ctx context.Context, visit func([]reconcile.Copy) error) 
 			kernel = m.Kernel
 			l.declared = m.Declared
 			l.expire = m.Expire
-			if isLast {
-				c.entries = m.Counts.Entryless()
+			if len(l.unread) == 0 {
+				c.entries = m.Counts.Entryless(&entryless)
 				return nil
 			}
 			slots := &l.unread[0]

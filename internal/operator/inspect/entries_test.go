@@ -22,8 +22,11 @@ func otherEntry(i int, wall int64) crdt.Entry {
 
 type noCounts struct{}
 
-func (noCounts) AddSum(*reconcile.Copy)      {}
-func (noCounts) Entryless() []reconcile.Copy { return nil }
+func (noCounts) AddSum(*reconcile.Copy) {}
+func (noCounts) Entryless(w *reconcile.Walk) []reconcile.Copy {
+	w.Done = true
+	return nil
+}
 
 func newMap(shape mapwatch.Shape) Map {
 	return Map{Shape: shape, Counts: noCounts{}, State: reconcile.New(shape, reconcile.Options{}, "self", crdt.NewClock(time.Hour), maphash.MakeSeed())}

@@ -42,7 +42,8 @@ type Counts interface {
 	// AddSum writes the sums into the count fields of a copy's value, which must not share memory with the store.
 	AddSum(to *reconcile.Copy)
 	// Entryless returns a synthetic entry for each array element that has counts but no entry in the store.
-	Entryless() []reconcile.Copy
+	// It takes one step of w.
+	Entryless(w *reconcile.Walk) []reconcile.Copy
 }
 
 // printer formats the entries of one map for output. Formatting is slower than copying, so a printer

@@ -39,7 +39,7 @@ type recentKeys [reconcile.Origins]rereadSchedule
 
 func (f *rereads) Subscribe(on *feature.Hooks) {
 	reset := func(m *feature.Map) { delete(f.ofMap, m) }
-	on.Rebound.Add(reset)
+	on.Begun.Add(reset)
 	on.Removed.Add(reset)
 	on.Executed.Add(f.add)
 }

@@ -31,8 +31,10 @@ type Hooks struct {
 	Opened Hook[func()]
 
 	// These hooks follow the life of a map.
-	Added    Hook[func(m *Map)] // The map is new. It may have no kernel map yet.
-	Rebound  Hook[func(m *Map)] // The Node has opened another kernel map for m, or the same one again.
+	Added Hook[func(m *Map)] // The map is new, and has not begun yet.
+	// Begun runs when the map has got a new State, with or without a kernel map, and when the set of its
+	// inner maps has changed.
+	Begun    Hook[func(m *Map)]
 	Imported Hook[func(m *Map)] // The first scan of the map's kernel map has ended.
 	// Redefined runs when a reload has changed where the kernel map is found (the target), or how the
 	// agent interprets its bytes (the meaning). option.Parsed.SameMap lists the options that count.

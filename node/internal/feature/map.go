@@ -39,14 +39,14 @@ type Map struct {
 //	Bound                   capture has begun, and the first scan begins          Importing
 //	Importing               the first scan has read the whole map                 Live
 //	Importing               the first scan failed, or was interrupted             Bound
-//	Live                    a reload makes another first scan necessary           Bound
+//	Live                    a reload changes the options                          Bound
 //	Bound, Importing, Live  the target leads to another such map                  Bound
-//	Bound, Importing, Live  the map cannot be captured, or a reload reopens it    Waiting
+//	Bound, Importing, Live  the map is held back, or cannot be captured           Waiting
 //	any                     the target leads to a map of another layout           Leaving
 //	any                     the configuration no longer has the map               Leaving
 //
 // Each map that is there at the start skips Importing, and is Live before the member joins the cluster.
-// reconcile.Map.Rebind decides whether the store or a new kernel map wins.
+// reconcile.Opening decides whether the store or a new kernel map wins.
 type Stage uint8
 
 // These are the stages of a Map.

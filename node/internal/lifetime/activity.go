@@ -35,8 +35,7 @@ func newActivity(host feature.Host, scanInterval time.Duration) *activity {
 }
 
 func (a *activity) Subscribe(on *feature.Hooks) {
-	on.Added.Add(a.findTimer)
-	on.Rebound.Add(a.findTimer)
+	on.Begun.Add(a.findTimer)
 	on.Removed.Add(func(m *feature.Map) { delete(a.timed, m.Name) })
 }
 

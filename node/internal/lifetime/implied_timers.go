@@ -52,8 +52,7 @@ func newImpliedTimers(host feature.Host, kernel mapwatch.Kernel, a *activity) *i
 func (f *impliedTimers) Subscribe(on *feature.Hooks) {
 	// The binder has had the programs of a new kernel map analyzed, so that read does not block.
 	bound := func(m *feature.Map) { f.update(m, f.host.Now(), f.readPrograms) }
-	on.Added.Add(bound)
-	on.Rebound.Add(bound)
+	on.Begun.Add(bound)
 	on.Maintain.Add(func(_ context.Context, m *feature.Map, now int64) { f.update(m, now, f.startRead) })
 	on.Removed.Add(func(m *feature.Map) { delete(f.maps, m) })
 }

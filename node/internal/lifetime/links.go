@@ -78,8 +78,8 @@ func (k *linkFollower) Subscribe(on *feature.Hooks) {
 		linked := &linkedMap{view: m}
 		k.maps = append(k.maps, linked)
 		k.byName[m.Name] = linked
-		m.State.Conns.SetLinks(k.dependentsOf(m))
 	})
+	on.Begun.Add(func(m *feature.Map) { m.State.Conns.SetLinks(k.dependentsOf(m)) })
 	on.Removed.Add(func(m *feature.Map) {
 		k.maps = slices.DeleteFunc(k.maps, func(linked *linkedMap) bool { return linked.view == m })
 		delete(k.byName, m.Name)

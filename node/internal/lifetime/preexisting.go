@@ -46,7 +46,7 @@ type preexistingMap struct {
 
 func (f *preexisting) Subscribe(on *feature.Hooks) {
 	f.maps = make(map[*feature.Map]*preexistingMap)
-	on.Added.Add(func(m *feature.Map) { f.maps[m] = &preexistingMap{} })
+	on.Begun.Add(func(m *feature.Map) { f.maps[m] = &preexistingMap{} })
 	on.Removed.Add(func(m *feature.Map) { delete(f.maps, m) })
 	on.Handled.Add(func(m *feature.Map) {
 		if m.State.Conns.Preexisting.Undecided() && m.State.Unsettled.Len() == 0 {

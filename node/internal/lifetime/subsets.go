@@ -31,8 +31,7 @@ type holder struct {
 
 func (f *subsets) Subscribe(on *feature.Hooks) {
 	outdate := func(*feature.Map) { f.current = false }
-	on.Added.Add(outdate)
-	on.Rebound.Add(outdate)
+	on.Begun.Add(outdate)
 	on.Removed.Add(outdate)
 	on.Reloaded.Add(func(context.Context) { outdate(nil) })
 	on.Scanning.Add(func(*feature.Map) feature.ScanHooks { f.update(); return feature.ScanHooks{} })
