@@ -221,6 +221,12 @@ func endReleasedHold(t *testing.T, line string) {
 				h.dumped(changed).Value = "6600000000000000" + "005ed0b200000000"
 				h.write(h.dump...)
 				h.endHold(line, by)
+				for i, e := range h.dump {
+					hasTime := !e.Deleted && !strings.HasSuffix(e.ValueText, "seen: 0}")
+					if strings.HasSuffix(line, "time") && e.Node == "h1" && hasTime {
+						h.dump[i].Logical++ // The writer's translation of a time wins over those of other hosts.
+					}
+				}
 				h.wantNewVersion(deleted)
 				h.wantNewVersion(changed)
 				h.wantDump()
@@ -305,5 +311,26 @@ func TestReleasedLoaderKeys(t *testing.T) {
 				h.wantDump()
 			})
 		})
+	}
+}
+
+func TestReleasedHoldEndsWithTime(t *testing.T) { endReleasedHold(t, "value.seen: time") }
+
+// TestReleasedUnfilledHold opens the state of a release that has held a new kernel map back before it
+// had filled that map. The state claims both that the map is unfilled and that it matches the entries.
+// Nobody has deleted the missing elements, so the agent must write them.
+func TestReleasedUnfilledHold(t *testing.T) {
+	for content, keys := range map[string][]uint32{"empty": nil, "partly filled": {1, 4}} {
+		for _, by := range []string{"start", "reload"} {
+			t.Run(content+"/"+by, func(t *testing.T) {
+				withPast(t, "66d9c61-unfilled", bansStruct, func(_ *testing.T, h *pastHost) {
+					for _, key := range keys {
+						h.write(*h.dumped(key))
+					}
+					h.endHold("value.seen: same", by)
+					h.wantDump()
+				})
+			})
+		}
 	}
 }
