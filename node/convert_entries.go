@@ -150,7 +150,8 @@ func holdsGlobals(m hostmap.Map) bool {
 	return !key.Known() && (m.Shape().IsArray() && value.Known() || m.Shape().NamedLikeGlobals())
 }
 
-// rewriteValue returns a value in the new layout. translated says that it has a number whose meaning depends on this host.
+// rewriteValue returns a value in the new layout. translated says that it has a number whose meaning depends
+// on this host.
 func (r *rewriting) rewriteValue(key, value []byte) (_ []byte, translated bool, err error) {
 	if r.plan != nil {
 		value, err = r.plan.Value(nil, value)

@@ -6,8 +6,8 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// restored is what the Past of a Map says about the kernel map. Once the first scan of the kernel map is over, Map.restored is
-// nil, and its methods return false.
+// restored is what the Past of a Map says about the kernel map. Once the first scan of the kernel map is over,
+// Map.restored is nil, and its methods return false.
 type restored struct {
 	store  *crdt.Store
 	values *Values
@@ -155,8 +155,8 @@ func (m *Map) resumeStanding(slot crdt.Slot, e *crdt.Entry) {
 
 // assumeUnwritten marks a live entry as not yet written, until the first scan shows what the kernel map really holds.
 //
-// If there is no kernel map yet, the map to come may hold the entry's present value. The tombstone of a key that is deleted
-// meanwhile is then kept until the first scan, so that the old value cannot return.
+// If there is no kernel map yet, the map to come may hold the entry's present value. The tombstone of a key
+// that is deleted meanwhile is then kept until the first scan, so that the old value cannot return.
 func (m *Map) assumeUnwritten(slot crdt.Slot, e *crdt.Entry) {
 	prior := absence
 	if m.unbound {
