@@ -15,7 +15,7 @@ const loaderSuffix = " loader"
 
 // loaderKeysLimit is how many keys of a map's loader one iteration saves. If the agent is killed before
 // it has saved the others, the next run only fails to report that the loader omits them.
-const loaderKeysLimit = 256 << 10
+const loaderKeysLimit = 64 << 10
 
 // loaderEntries returns the name under which the keys of the map's loader are saved.
 func (b *binding) loaderEntries() string { return b.entries + loaderSuffix }

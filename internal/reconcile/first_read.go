@@ -26,7 +26,7 @@ import (
 
 const (
 	judgeLimit = 256 << 10 // One call of FirstRead.Conclude judges at most this many elements.
-	stampLimit = 64 << 10  // One call of FirstRead.StampNew stamps at most this many new keys.
+	stampLimit = 32 << 10  // One call of FirstRead.StampNew stamps at most this many new keys.
 )
 
 // FirstRead follows the elements of unknown age from the first read of a kernel map until the map is

@@ -127,6 +127,10 @@ func (r *restored) overrule(was *Policies, is Policies) {
 // resumeStanding reduces the Standing of an entry to what the first scan needs.
 func (m *Map) resumeStanding(slot crdt.Slot, e *crdt.Entry) {
 	r := m.restored
+	isPlain := !r.keys.unwritten.has(slot) && !r.keys.outlived.has(slot)
+	if isPlain && !m.options.Copies && (m.Conns.Stale.resumed || e.Version.Member != m.member) { // Most entries end here.
+		return
+	}
 	s := r.keys.at(slot)
 	if r.isBehind() && r.behind.TookOver {
 		s.Waiting = false
