@@ -1,5 +1,7 @@
 package crdt
 
+import "slices"
+
 // A tombstone is obsolete when it is at or below the floor. It then counts in
 // no digest, BucketSlots leaves it out, and Merge refuses it where the key is
 // unknown. Its row remains until the caller no longer keeps anything for its
@@ -46,6 +48,38 @@ func (s *Store) RaiseFloor(floor int64, busy func(Slot) bool) {
 		s.uncollected = append(s.uncollected, Slot(i))
 	}
 	s.Collect(busy)
+}
+
+// FloorKeeping returns the lowest floor that leaves at most n tombstones. It reads each row, unless
+// the store has no more than n.
+func (s *Store) FloorKeeping(n int) int64 {
+	if s.tombstones <= n {
+		return s.progress.floor
+	}
+	floor := s.progress.floor
+	// Sorting in steps bounds the memory, and lets the rising floor skip most tombstones.
+	newest := make([]int64, 0, 2*n+1)
+	trim := func() {
+		slices.Sort(newest)
+		if surplus := len(newest) - n; surplus > 0 {
+			floor = newest[surplus-1]
+			newest = slices.Delete(newest, 0, surplus)
+		}
+	}
+	for i := range s.rows.next {
+		r := s.row(i)
+		if !r.deleted() || r.unused() {
+			continue
+		}
+		if wall := max(r.time().Wall, 1); wall > floor { // The floor 0 makes no tombstone obsolete.
+			newest = append(newest, wall)
+		}
+		if len(newest) == cap(newest) {
+			trim()
+		}
+	}
+	trim()
+	return floor
 }
 
 // collectLimit ends a call of Collect after this many tombstones: some 20 ms.

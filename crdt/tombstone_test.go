@@ -3,12 +3,60 @@ package crdt_test
 import (
 	"encoding/binary"
 	"errors"
+	"math/rand/v2"
 	"testing"
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/test/need"
 )
+
+func TestFloorKeepingIsTheLowestThatFits(t *testing.T) {
+	for seed := range uint64(300) {
+		random := rand.New(rand.NewPCG(seed, 0))
+		s := crdt.NewStore(8, 0)
+		var walls []int64
+		for i := range random.IntN(200) {
+			e := crdt.Entry{Key: binary.BigEndian.AppendUint64(nil, uint64(i)), Deleted: random.IntN(4) > 0,
+				Version: crdt.Version{Time: crdt.Timestamp{Wall: random.Int64N(100)}, Member: "m"}}
+			mustMerge(t, s, e)
+			if e.Deleted {
+				walls = append(walls, e.Version.Time.Wall)
+			}
+		}
+		left := func(floor int64) (n int) {
+			for _, wall := range walls {
+				if wall > floor || floor == 0 {
+					n++
+				}
+			}
+			return n
+		}
+		want := random.Int64N(3) * 20
+		s.RaiseFloor(want, func(slot crdt.Slot) bool { return slot%2 == 0 })
+		n := random.IntN(100)
+		for left(want) > n {
+			want++
+		}
+		if got := s.FloorKeeping(n); got != want {
+			t.Fatalf("seed %d: the floor for %d tombstones is %d, want %d", seed, n, got, want)
+		}
+	}
+}
+
+// BenchmarkFloorKeeping follows the delete of a million entries, whose times are in no order.
+func BenchmarkFloorKeeping(b *testing.B) {
+	s := crdt.NewStore(8, 8)
+	for i, wall := range rand.New(rand.NewPCG(1, 0)).Perm(1_000_000) {
+		version := crdt.Version{Time: crdt.Timestamp{Wall: int64(wall)}, Member: "m"}
+		if _, _, err := s.Merge(crdt.Entry{Key: binary.BigEndian.AppendUint64(nil, uint64(i)), Deleted: true, Version: version}); err != nil {
+			b.Fatal(err)
+		}
+	}
+	for b.Loop() {
+		s.FloorKeeping(64 << 10)
+	}
+}
 
 // TestCollectTakesTurns: a large number of tombstones is removed in parts, and
 // busy ones stay.
