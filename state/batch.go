@@ -18,6 +18,7 @@ type Batch struct {
 // batched describes a record. It has no pointers, so the garbage collector skips it.
 type batched struct {
 	kind  byte
+	note  Note
 	name  uint32 // An entry's map has this position in Batch.names.
 	bytes uint32
 }
@@ -29,7 +30,8 @@ func (b *Batch) Add(mapName string, e crdt.Entry, standing Standing) {
 	}
 	start := len(b.data)
 	b.data = e.AppendBinary(b.data)
-	b.records = append(b.records, batched{standing.kind(), uint32(len(b.names) - 1), uint32(len(b.data) - start)})
+	standing, note := standing.split()
+	b.records = append(b.records, batched{standing.kind(), note, uint32(len(b.names) - 1), uint32(len(b.data) - start)})
 }
 
 // AllApplied adds the record of Dir.AllApplied.
@@ -89,12 +91,13 @@ func (s *Snapshot) AddBatch(b *Batch) {
 func (w *writer) batch(b *Batch) {
 	data := b.data
 	name := -1
+	var note Note
 	number := uint64(0)
 	for _, r := range b.records {
 		isEntry := r.kind != kindMeta && r.kind != kindAllApplied
-		if isEntry && int(r.name) != name {
-			name = int(r.name)
-			number = w.number(b.names[r.name])
+		if isEntry && (int(r.name) != name || r.note != note) {
+			name, note = int(r.name), r.note
+			number = w.number(b.names[r.name], note)
 		}
 		start := w.open(r.kind)
 		if isEntry {

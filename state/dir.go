@@ -157,8 +157,23 @@ const (
 	Outlived                 // an older entry, because two writes crossed; the caller appends that one next, if it has it
 )
 
+// Note is a number up to MaxNote that the caller saves with an entry.
+type Note uint8
+
+// MaxNote is the greatest Note.
+const MaxNote = 3
+
+// noteShift is the position of the Note in a Standing that is passed to Append or Add.
+const noteShift = 2
+
+// With returns the argument for Append or Add that saves an entry with s and n.
+func (s Standing) With(n Note) Standing { return s | Standing(n)<<noteShift }
+
+// split is the reverse of With.
+func (s Standing) split() (Standing, Note) { return s & (1<<noteShift - 1), Note(s >> noteShift) }
+
 // Append adds an entry that was merged to the journal, in memory until Flush.
-// The caller may append an entry again with another standing. Append copies e,
+// The caller may append an entry again with another standing or note. Append copies e,
 // which must be valid for crdt.ParseEntry: any other entry makes the directory
 // unreadable.
 func (d *Dir) Append(mapName string, e crdt.Entry, standing Standing) {

@@ -50,7 +50,8 @@ const (
 // writer builds the frames of one file in memory.
 type writer struct {
 	bytes []byte
-	names map[string]uint64 // number of each map that the file names
+	names map[string][]uint64 // the numbers of each map that the file names, by Note
+	named uint64              // how many numbers the file has
 }
 
 func checksum(payload []byte) uint32 {
@@ -71,17 +72,21 @@ func (w *writer) seal(start int) {
 	binary.LittleEndian.PutUint32(w.bytes[start+4:], checksum(payload))
 }
 
-// number returns the number of a map in this file, and first names the map if the file has not yet.
-func (w *writer) number(mapName string) uint64 {
-	number, ok := w.names[mapName]
-	if !ok {
-		number = uint64(len(w.names))
-		w.names[mapName] = number
+// number returns the number for a map's entries with a Note, and first names the map if necessary.
+//
+// A file can name a map several times, and an entry's Note says to which of these it refers. So a
+// Note takes no space, and releases up to 0.9.0 read the entry and ignore its Note.
+func (w *writer) number(mapName string, note Note) uint64 {
+	numbers := w.names[mapName]
+	for len(numbers) <= int(note) {
+		numbers = append(numbers, w.named)
+		w.names[mapName] = numbers
+		w.named++
 		start := w.open(kindName)
 		w.bytes = append(w.bytes, mapName...)
 		w.seal(start)
 	}
-	return number
+	return numbers[note]
 }
 
 func (s Standing) kind() byte {
@@ -89,7 +94,8 @@ func (s Standing) kind() byte {
 }
 
 func (w *writer) entry(mapName string, e crdt.Entry, standing Standing) {
-	number := w.number(mapName)
+	standing, note := standing.split()
+	number := w.number(mapName, note)
 	start := w.open(standing.kind())
 	w.bytes = binary.AppendUvarint(w.bytes, number)
 	w.bytes = e.AppendBinary(w.bytes)

@@ -29,7 +29,7 @@ func (d *Dir) rotateLocked(from byte) error {
 	if err != nil {
 		return fmt.Errorf("create %s: %w", name, err)
 	}
-	w := writer{names: map[string]uint64{}}
+	w := writer{names: map[string][]uint64{}}
 	w.header(h)
 	if d.meta != nil {
 		w.meta(d.meta)
@@ -47,7 +47,7 @@ func (d *Dir) rotateLocked(from byte) error {
 	}
 	d.journals = append(d.journals, &journal{generation: h.generation, file: file, size: int64(n)})
 	d.journalBytes += int64(n)
-	d.out.names = w.names
+	d.out.names, d.out.named = w.names, w.named
 	return nil
 }
 

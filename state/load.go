@@ -214,6 +214,8 @@ func (l *loader) replay(chain []segment) (journals []*journal, err error) {
 // unless the file cannot be read.
 func (l *loader) frames(r *frameReader, file byte, generation uint64) (end int64, complete bool, err error) {
 	var names []string
+	var notes []Note // notes has the Note for each of names, see writer.number.
+	named := make(map[string]Note)
 	var entries uint64
 	for r.unread > 0 {
 		payload, isTorn, err := r.next()
@@ -234,7 +236,10 @@ func (l *loader) frames(r *frameReader, file byte, generation uint64) (end int64
 				bad = h.check(file, generation, l.id)
 			}
 		case kind == kindName:
-			names = append(names, string(body))
+			name := string(body)
+			names = append(names, name)
+			notes = append(notes, named[name])
+			named[name] = min(named[name]+1, MaxNote)
 		case kind == kindEntry || kind == kindWaiting || kind == kindOutlived:
 			entries++
 			number, n := binary.Uvarint(body)
@@ -254,7 +259,7 @@ func (l *loader) frames(r *frameReader, file byte, generation uint64) (end int64
 			case kindOutlived:
 				standing = Outlived
 			}
-			l.saved.add(names[number], e, standing, file == fileJournal)
+			l.saved.add(names[number], e, standing, notes[number], file == fileJournal)
 		case kind == kindAllApplied:
 			l.saved.markApplied()
 		case kind == kindMeta:

@@ -12,7 +12,7 @@ const pageRecords = 64
 
 // records is a list of entries that takes less memory than a store of them. A record is:
 //
-//	1 byte    Standing
+//	1 byte    Standing, with the Note
 //	1 byte    1 for a tombstone
 //	12 bytes  timestamp
 //	n bytes   position in members, and length of the key, as uvarints
@@ -39,7 +39,15 @@ func (r *records) bytes(number int) []byte {
 	return slices.Clip(p.data[p.starts[i]:p.starts[i+1]])
 }
 
-func (r *records) standing(number int) Standing { return Standing(r.bytes(number)[0]) }
+func (r *records) standing(number int) Standing {
+	s, _ := Standing(r.bytes(number)[0]).split()
+	return s
+}
+
+func (r *records) note(number int) Note {
+	_, n := Standing(r.bytes(number)[0]).split()
+	return n
+}
 
 // entry decodes a record. Key and Value are valid until the next call of set.
 func (r *records) entry(number int) (e crdt.Entry) {

@@ -27,6 +27,7 @@ type Saved struct {
 type SavedEntry struct {
 	crdt.Entry
 	Standing Standing
+	Note     Note
 	Priors   []Content // what the kernel may hold instead, oldest first
 }
 
@@ -129,7 +130,7 @@ func (m *savedMap) find(key []byte) (number int, cell uint64, ok bool) {
 }
 
 // add merges a copy of e. Add the entries of the snapshot first.
-func (s *Saved) add(mapName string, e crdt.Entry, standing Standing, journaled bool) {
+func (s *Saved) add(mapName string, e crdt.Entry, standing Standing, note Note, journaled bool) {
 	m := s.maps[mapName]
 	if m == nil {
 		m = &savedMap{index: make([]uint32, 16), seed: maphash.MakeSeed(), keys: records{numbers: map[string]int{}}, priors: map[int][]Content{}}
@@ -137,7 +138,7 @@ func (s *Saved) add(mapName string, e crdt.Entry, standing Standing, journaled b
 	}
 	number, cell, known := m.find(e.Key)
 	if !known {
-		m.keys.set(m.keys.count, e, standing)
+		m.keys.set(m.keys.count, e, standing.With(note))
 		m.index[cell] = uint32(m.keys.count)
 		if 2*m.keys.count > len(m.index) {
 			m.grow()
@@ -163,7 +164,7 @@ func (s *Saved) add(mapName string, e crdt.Entry, standing Standing, journaled b
 	case order > 0 && journaled:
 		m.replaced(number, before)
 	}
-	m.keys.set(number, e, standing)
+	m.keys.set(number, e, standing.With(note))
 }
 
 // replaced notes that loser is not the greatest entry of its key.
@@ -192,7 +193,7 @@ func (m *savedMap) grow() {
 
 // entry returns the entry of a key with its priors.
 func (m *savedMap) entry(number int) SavedEntry {
-	e := SavedEntry{Entry: m.keys.entry(number), Standing: m.keys.standing(number)}
+	e := SavedEntry{Entry: m.keys.entry(number), Standing: m.keys.standing(number), Note: m.keys.note(number)}
 	priors := m.priors[number]
 	absent := func(c Content) bool { return c.Absent }
 	if number >= m.applied && !e.Deleted && e.Standing != Outlived && !slices.ContainsFunc(priors, absent) {

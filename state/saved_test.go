@@ -127,6 +127,38 @@ func TestOutlivedAgain(t *testing.T) {
 	}
 }
 
+func TestLastNoteCounts(t *testing.T) {
+	m := newMember(t)
+	reopen(t, m)
+	keys := map[string]state.Note{"a": 3, "b": 0, "c": 2, "d": 1}
+	var batch state.Batch
+	for key, note := range keys {
+		for _, name := range []string{"m", "other"} {
+			m.dir.Append(name, entryAt(1, key, "v"), state.Applied.With(state.MaxNote-note))
+			batch.Add(name, entryAt(1, key, "v"), state.Waiting.With(note))
+		}
+	}
+	m.dir.AppendBatch(&batch)
+	for _, from := range []string{"journal", "snapshot"} {
+		saved := reopen(t, m)
+		for _, name := range []string{"m", "other"} {
+			for e := range saved.Entries(name) {
+				if want := keys[string(e.Key)]; e.Note != want || e.Standing != state.Waiting || saved.Len(name) != len(keys) {
+					t.Errorf("%s of %s: key %s has the note %d, want %d, and the standing %d", from, name, e.Key, e.Note, want, e.Standing)
+				}
+			}
+		}
+		s, err := m.dir.Begin()
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.AddBatch(&batch)
+		if err := s.Commit(); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
 // TestWaiting: the last standing of an entry counts.
 func TestWaiting(t *testing.T) {
 	m := newMember(t)

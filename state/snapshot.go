@@ -41,7 +41,7 @@ func (d *Dir) Begin() (*Snapshot, error) {
 	if err := d.rotateLocked(fromSnapshot); err != nil {
 		return nil, fmt.Errorf("begin snapshot: %w", err)
 	}
-	s := &Snapshot{dir: d, journal: d.journals[len(d.journals)-1], out: writer{names: map[string]uint64{}}}
+	s := &Snapshot{dir: d, journal: d.journals[len(d.journals)-1], out: writer{names: map[string][]uint64{}}}
 	d.snapshot = s
 	var err error
 	if s.file, err = d.fs.Create(s.temporary()); err != nil {
