@@ -72,6 +72,8 @@ func (m *hostMap) applyAll(ops []Op) {
 			m.applySingly(ops[:n])
 		} else if ops[0].Keep != nil {
 			m.applyKeeping(ops[:n])
+		} else if ops[0].IfPresent { // Nor does a batch take BPF_EXIST.
+			m.applySingly(ops[:n])
 		} else {
 			m.applyRun(ops[:n])
 		}
@@ -84,7 +86,7 @@ func (m *hostMap) runLength(ops []Op) int {
 	most := min(len(ops), applyOps, max(1, applyBytes/(m.shape.KeyBytes+m.shape.ElementBytes())))
 	n := 1
 	for n < most && m.updates(&ops[n]) == m.updates(&ops[0]) && (ops[n].Keep == nil) == (ops[0].Keep == nil) &&
-		ops[n].IfAbsent == ops[0].IfAbsent && m.checkSizes(&ops[n]) == nil {
+		ops[n].IfAbsent == ops[0].IfAbsent && ops[n].IfPresent == ops[0].IfPresent && m.checkSizes(&ops[n]) == nil {
 		n++
 	}
 	return n
@@ -159,6 +161,9 @@ func (m *hostMap) applySingly(ops []Op) {
 		if op.IfAbsent {
 			flags |= unix.BPF_NOEXIST
 		}
+		if op.IfPresent {
+			flags |= unix.BPF_EXIST
+		}
 		for tries := 0; ; {
 			err := m.write(m.m.FD(), m.kernelOp(*op), flags)
 			if !m.awaitRetry(err, &tries) {
@@ -192,6 +197,9 @@ func (m *hostMap) outcome(op Op, err error) error {
 	}
 	if op.IfAbsent && errors.Is(err, unix.EEXIST) {
 		return ErrExists
+	}
+	if op.IfPresent && errors.Is(err, unix.ENOENT) {
+		return ErrNotFound
 	}
 	return m.explain(verbOf(op), err)
 }

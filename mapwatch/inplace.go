@@ -214,9 +214,14 @@ func (m *hostMap) applyKeeping(ops []Op) {
 				ops[i].Err = m.explain("update", err)
 			}
 		}
-		if len(absent) > insertsSingly {
+		switch {
+		case ops[0].IfPresent:
+			for _, i := range absent {
+				ops[i].Err = ErrNotFound
+			}
+		case len(absent) > insertsSingly:
 			m.insertAll(ops, absent)
-		} else {
+		default:
 			for _, i := range absent {
 				m.insert(ops[i : i+1])
 			}
@@ -261,7 +266,7 @@ func (m *hostMap) applyMerged(ops []Op) {
 	value := make([]byte, m.shape.ElementBytes())
 	for i := range ops {
 		op := &ops[i]
-		merged := []Op{{Key: op.Key, Value: op.Value}}
+		merged := []Op{{Key: op.Key, Value: op.Value, IfPresent: op.IfPresent}}
 		if m.read(op.Key, value) == nil { // else it is absent, or the write will fail, too
 			for j, keep := range op.Keep {
 				value[j] = value[j]&keep | op.Value[j]&^keep

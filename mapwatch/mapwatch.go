@@ -251,8 +251,11 @@ type Op struct {
 	// IfAbsent makes the write fail with ErrExists if the map has the key (BPF_NOEXIST).
 	// Such writes take a system call each. Do not set it for a delete or an array.
 	IfAbsent bool
+	// IfPresent makes the write fail with ErrNotFound if the map lacks the key (BPF_EXIST). It has
+	// the cost and the limits of IfAbsent.
+	IfPresent bool
 
-	Err     error // set by Apply: nil, or wraps ErrFull, ErrExists, ErrFrozen, ErrGone, ErrBusy, ErrPermission
+	Err     error // set by Apply: nil, or wraps ErrFull, ErrExists, ErrNotFound, ErrFrozen, ErrGone, ErrBusy, ErrPermission
 	Missing bool  // set by Apply: a delete found no element
 }
 

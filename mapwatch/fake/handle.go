@@ -128,6 +128,10 @@ func (h *handle) apply(result *mapwatch.Op) error {
 		h.m.appliedLocked(op, true)
 		return mapwatch.ErrExists
 	}
+	if _, there := h.m.values[key]; !there && op.IfPresent {
+		h.m.appliedLocked(op, true)
+		return mapwatch.ErrNotFound
+	}
 	if present, there := h.m.values[key]; op.Keep != nil && (there || h.shape.IsArray()) {
 		merged := bytes.Clone(value)
 		for i, keep := range op.Keep {

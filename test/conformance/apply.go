@@ -352,3 +352,20 @@ func applyIfAbsent(t *testing.T, s Subject) {
 		}
 	}
 }
+
+// applyIfPresent writes whole elements, and then in place.
+func applyIfPresent(t *testing.T, s Subject) {
+	p, m := s.create(t, 4, 8, 600)
+	must(t, p.Update(s.key(4, 0), value(8, 1)))
+	for i, keep := range [][]byte{nil, make([]byte, 8), make([]byte, 8)} {
+		if i == 2 {
+			_ = m.InPlace(layout.Layout{}) // Without it, Apply must give the same results.
+		}
+		next := value(8, 2+i)
+		ops := []mapwatch.Op{{Key: s.key(4, 0), Value: next, Keep: keep, IfPresent: true}, {Key: s.key(4, 1), Value: next, Keep: keep, IfPresent: true}}
+		m.Apply(ops)
+		must(t, ops[0].Err)
+		wantError(t, "update of an absent key", ops[1].Err, mapwatch.ErrNotFound)
+		wantContent(t, m, map[string]string{string(s.key(4, 0)): string(next)})
+	}
+}

@@ -150,6 +150,7 @@ func mapTests() []test {
 		{"ScanEnds", scanEnds, all},
 		{"ScanMayUseTheMap", scanMayUseTheMap, all},
 
+		{"ApplyIfPresent", applyIfPresent, []string{mapwatch.TypeHash, mapwatch.TypeLRUHash}},
 		{"ApplyIfAbsent", applyIfAbsent, []string{mapwatch.TypeHash, mapwatch.TypeLRUHash}},
 		{"ZeroIsAbsent", zeroIsAbsent, arrays},
 		{"ApplyBeyondTheArray", applyBeyondTheArray, arrays},
