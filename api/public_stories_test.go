@@ -310,6 +310,7 @@ func markedRoles(s *stage) {
 
 func markedMembers(s *stage) {
 	a, killed := s.pair()
+	nodetest.Forgets(&a.Config)
 	stopped := s.host(mapwatch.Shape{})
 	s.up(s.hosts...)
 	s.write(a, 0, 3)

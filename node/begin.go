@@ -41,6 +41,8 @@ func (bd *binder) begin(b *binding, p *past, kernel hostmap.Map) {
 	if sameMap {
 		b.Translation().ResumeTables(was.Tables)
 	} else {
+		hadAnother := p.LastBoot != ""
+		was.fresh = (was.fresh || hadAnother) && !p.outdated
 		was.replaceKernelMap(boot, b.Shape.ID)
 	}
 	if kernel == nil && p.entries.Behind != nil { // Only a first scan can correct an outdated state.
@@ -70,12 +72,17 @@ func (bd *binder) begin(b *binding, p *past, kernel hostmap.Map) {
 func (bd *binder) openState(b *binding, p *past) {
 	was := b.was
 	how := reconcile.Opening{Closed: b.Kernel == nil, Proved: was.Boot != "", Was: was.Policies, Moved: b.Translation().WrittenEarlier()}
+	how.TombstoneMinAge, how.MaxLasting = bd.minAge, bd.maxLasting
+	if !how.Closed { // The agent may write to the kernel map from now on.
+		how.Fresh, was.fresh = was.fresh, false
+	}
 	if how.Closed && how.Proved {
 		bd.disk.saveStandings(p)
 	}
 	state := reconcile.Open(b.Shape, bd.rules(&b.Parsed), bd.self, bd.hlc, bd.seed, p.entries, how)
 	state.Counters, state.Lags = b.State.Counters, b.State.Lags
 	state.NoValues, state.NoRecords = b.State.NoValues, b.State.NoRecords
+	state.Access = bd.maps.verdicts[b.Name].access()
 	b.State = state
 	was.Policies = was.Policies.Then(state.Policies())
 	now := bd.clock.now()
@@ -194,6 +201,7 @@ func (bd *binder) describe(b *binding) *past {
 	p.Target, p.Entries, p.ClosedAt = b.Target, new(b.entries), 0
 	p.Progress = state.Store.Progress().Report()
 	p.Standby = state.Standby.From()
+	p.LoaderSeen = state.Loader.Seen()
 	p.Unstamped = state.FirstRead.Pending()
 	p.Horizon = state.LRU.Cache.Horizon()
 	p.Conversion = b.savedConversion()
@@ -233,9 +241,11 @@ func (bd *binder) close(b *binding, p *past, why error) {
 func (bd *binder) release(b *binding, why error) { bd.close(b, bd.end(b), why) }
 
 // adopt begins a binding that has just been added with a kernel map. It returns a conversion instead
-// if the map has a past that it cannot take over as it is.
-func (bd *binder) adopt(ctx context.Context, b *binding) *conversion {
+// if the map has a past that it cannot take over as it is. appeared says that the agent has seen the
+// target without a kernel map.
+func (bd *binder) adopt(ctx context.Context, b *binding, appeared bool) *conversion {
 	blank := bd.describe(b)
+	blank.fresh = appeared
 	blank.counts = nil
 	own := bd.pasts.byName[b.Name]
 	counted := cmp.Or(bd.pasts.ofKernelMap(bd.kernel.Boot(), b.Shape.ID), own)

@@ -59,7 +59,7 @@ func TestAbsentMapForgets(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 3, simnet.Link{Delay: time.Millisecond})
-		a, b := r.StartHost(0), r.StartHost(1)
+		a, b := r.StartForgetfulHost(0), r.StartHost(1)
 		for i := range 100 {
 			a.Write(t, i, i)
 		}
@@ -126,7 +126,7 @@ func TestSendForgets(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 8, simnet.Link{Delay: time.Millisecond})
-		a := r.StartHost(0)
+		a := r.StartForgetfulHost(0)
 		b := r.PrepareHost(1)
 		b.Config.Maps[0].Direction = node.DirectionSend
 		b.Up()
@@ -201,6 +201,7 @@ func TestTwoMapsOfOneName(t *testing.T) {
 		r.Converge(t, 10*time.Second)
 		kernel.Unload(nodetest.Pin)
 		b.Map = kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/new", Name: "flows"})
+		nodetest.Until(t, "the successor is bound", func() bool { s := b.MapStatus(t); return s.ID == b.Map.Shape().ID && s.Bound })
 		for i := range 30 {
 			nodetest.Pass(2100 * time.Millisecond)
 			if s := b.MapStatus(t); s.ID != b.Map.Shape().ID || !s.Bound || s.Error != "" {

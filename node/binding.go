@@ -43,6 +43,10 @@ type binding struct {
 	next  hostmap.Map // while leaving or converting: the kernel map that is opened next; may be nil
 	// staleBy is the ID of the kernel map that programs use instead of the replicated one, or 0. See stalePins.
 	staleBy uint32
+	// allowedFloor is the floor that the members and the tombstones' age have last allowed. Lasting
+	// tombstones can keep the store's floor lower.
+	allowedFloor int64
+	countsOf     *binding // countsOf is set if this binding stores the counts of that map.
 	// forgotten means that the log has warned that other members collected tombstones which this agent missed.
 	forgotten bool
 	// resumed means that the map's entries were restored from the state directory.
@@ -163,6 +167,7 @@ func (b *binding) logMissingRow(log *slog.Logger, now int64) {
 func (b *binding) setGone(err error) {
 	if err == nil || errors.Is(err, mapwatch.ErrGone) {
 		b.gone = err
+		b.State.Loader.Detached = err != nil
 	}
 }
 

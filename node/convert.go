@@ -62,6 +62,7 @@ func (bd *binder) newConversion(ctx context.Context, b *binding, blank, from, co
 	c.ctx, c.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	c.layout.MaxEntries = b.Shape.MaxEntries
 	c.to.replaceKernelMap(bd.kernel.Boot(), b.Shape.ID)
+	c.to.fresh = !c.isInPlace(counted) && !counted.outdated
 	if b.counts != nil {
 		sums := reconcile.NewCounts(b.Shape.KeyBytes, b.counts.numbers(), bd.self, bd.hlc, bd.seed)
 		c.to.counts = &pastCounts{sums: sums, entries: b.counts.store.entries}

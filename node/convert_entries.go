@@ -189,6 +189,7 @@ func (c *conversion) carry(r *rewriting) error {
 	}
 	c.carryProgress(r)
 	to.entries.Complete = from.entries.Complete || !from.Released
+	to.entries.LoaderSeen = from.entries.LoaderSeen
 	to.Unstamped = from.Unstamped
 	to.refills = !proves
 	if to.shape().Evicts() {
@@ -244,10 +245,11 @@ func (c *conversion) carryEntry(r *rewriting, slot crdt.Slot, proves bool) (err 
 			s.Older[i].Value, _, _ = r.rewriteValue(key, older.Value) // The kernel map stays, so there is no plan that could fail.
 		}
 	}
-	added, err := c.to.entries.Add(e, s)
-	if err == nil && from.IsLoaderKey(slot) {
-		c.to.entries.AddLoaderKey(added, false)
+	note := from.LoaderNote(slot)
+	if r.plan != nil { // Another value can be the loader's way to convert, see reconcile.FirstRead.Migrated.
+		note = min(note, reconcile.NoteWritten)
 	}
+	_, err = c.to.entries.Add(e, s, note)
 	return err
 }
 
@@ -297,7 +299,7 @@ func (c *conversion) carryTombstones() {
 	}
 	for e := range c.from.entries.Store.All() {
 		if e.Deleted && c.takes(e) {
-			_, _ = c.to.entries.Add(e, reconcile.Standing{}) // An empty store takes each key of its size.
+			_, _ = c.to.entries.Add(e, reconcile.Standing{}, reconcile.NoteNone) // An empty store takes each key of its size.
 		}
 	}
 }

@@ -367,7 +367,7 @@ func TestNewClusterWaitsForNoLayout(t *testing.T) {
 func TestDefaultHoldsNoTombstone(t *testing.T) {
 	lifetime := func(convert string) (d time.Duration) {
 		synctest.Test(t, func(t *testing.T) {
-			h := startConverting(t, 1, 1, func(c *node.Config) { c.Maps[0].Convert = convert })[0]
+			h := startConverting(t, 1, 1, nodetest.Forgets, func(c *node.Config) { c.Maps[0].Convert = convert })[0]
 			h.setTenant(1, 7)
 			nodetest.Pass(noticed)
 			h.remove(1)

@@ -111,6 +111,7 @@ func (r *rollout) join(members string, direction node.Direction) *convertingHost
 	h := prepareConverting(r.rig, r.added, members, countsHits, func(c *node.Config) {
 		c.Capture, c.ScanInterval = r.mode, 2*time.Second
 		c.TombstoneMinAge, c.ForgetAfter = rolloutTombstoneAge, time.Hour
+		nodetest.Forgets(c)
 		c.Maps[0].Direction = direction
 		c.Maps[0].Expire, c.Maps[0].Refresh = r.expire, r.expire/10
 	})

@@ -77,7 +77,7 @@ func (bd *binder) addCounts(b *binding, counters int) {
 	shape.MaxEntries = b.Shape.MaxEntries
 	c := MapConfig{Name: b.Name + option.CountsSuffix}
 	store := &binding{Map: feature.Map{Parsed: option.Parse(c), State: sums.Map, Shape: shape, Stage: feature.Waiting},
-		fields: b.fields, outline: b.outline, capture: capture{index: -1}, entries: bd.entriesName(c)}
+		countsOf: b, fields: b.fields, outline: b.outline, capture: capture{index: -1}, entries: bd.entriesName(c)}
 	bd.maps.byName[c.Name], b.counts = store, &counts{of: b, store: store, sums: sums}
 	bd.maps.counts[&b.Map] = b.counts
 	sums.Map.Store.Progress().Begin(bd.clock.time().UnixNano())

@@ -170,6 +170,7 @@ func TestCountsOfDeleted(t *testing.T) {
 				for i := range 3 {
 					l := prepareCounting(r, i, mapwatch.TypeHash)
 					l.Config.Maps[0].Deletes = deletes
+					nodetest.Forgets(&l.Config)
 					l.Up()
 					hosts = append(hosts, l)
 				}

@@ -153,7 +153,7 @@ func TestBadDiskOnStandby(t *testing.T) {
 func TestBadDiskAndNewMap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, nodetest.LAN)
-		a, b := r.StartHost(0), r.StartHost(1)
+		a, b := r.StartForgetfulHost(0), r.StartHost(1)
 		nodetest.Pass(3 * time.Second)
 		a.Write(t, 1, 1)
 		b.Write(t, 2, 2)

@@ -38,8 +38,9 @@ func (r pastReader) readAll() error {
 		}
 		was.Entries = &entries
 		was.ClosedAt = cmp.Or(was.ClosedAt, now)
-		p := &past{mapMeta: was, refills: was.Boot != r.boot()}
-		p.entries.Complete = !r.dir.OpenedBehind()
+		p := &past{mapMeta: was, refills: was.Boot != r.boot(), outdated: r.dir.OpenedBehind()}
+		p.entries.Complete = !p.outdated
+		p.entries.LoaderSeen = was.LoaderSeen && !p.outdated
 		hasCounts := r.reviseOutdated(name, p)
 		err := r.readEntries(name, p)
 		if err == nil && hasCounts {
@@ -71,12 +72,25 @@ func (r pastReader) readEntries(name string, p *past) error {
 		if isObsolete || p.entries.Behind.WouldExpire(e.Entry, opened.Expire) {
 			return nil
 		}
-		_, err := p.entries.Add(e.Entry, s)
+		_, err := p.entries.Add(e.Entry, s, reconcile.LoaderNote(e.Note))
 		return err
 	})
-	r.readLoaderKeys(p, r.saved)
+	r.migrateLoaderKeys(p)
 	resumeProgress(p.entries.Store, p.Progress)
 	return err
+}
+
+// migrateLoaderKeys turns the loader's keys of 0.9.0 into notes, which the next snapshot saves. That
+// release has them as entries without values, under a name of their own.
+func (r pastReader) migrateLoaderKeys(p *past) {
+	for e := range r.saved.Drain(*p.Entries + " loader") {
+		slot, known := p.entries.Store.Find(e.Key)
+		entry, _ := p.entries.Store.At(slot)
+		isListed := !e.Deleted && known && !entry.Deleted
+		if isListed && p.entries.LoaderNote(slot) == reconcile.NoteNone {
+			p.entries.SetLoaderNote(slot, reconcile.NoteWritten)
+		}
+	}
 }
 
 // readCounts gives p its saved counts, if it has any.
@@ -142,9 +156,9 @@ func standingOf(e state.SavedEntry) reconcile.Standing {
 // saveStandings saves which entries of a past its kernel map may lack. Nothing writes these entries
 // while the map is closed, so markApplied must not cover them.
 func (d *stateDir) saveStandings(p *past) {
-	for e, s := range p.entries.TakeUnsaved() {
-		if d.dir != nil {
-			d.write(d.dir.Append, *p.Entries, e, s)
+	for slot := range p.entries.TakeUnsaved() {
+		if e, known := p.entries.Store.At(slot); known && d.dir != nil {
+			d.write(d.dir.Append, *p.Entries, e, p.entries.Standing(slot), p.entries.LoaderNote(slot))
 		}
 	}
 }

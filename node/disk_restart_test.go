@@ -130,7 +130,7 @@ func TestRestartKeepsUnappliedDelete(t *testing.T) {
 	for _, renewed := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
-			a, b := r.StartHost(0), r.PrepareHost(1)
+			a, b := r.StartForgetfulHost(0), r.PrepareHost(1)
 			b.Config.Maps[0].Direction = node.DirectionSend
 			b.Up()
 			nodetest.Pass(3 * time.Second)

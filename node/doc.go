@@ -98,7 +98,8 @@
 // # Deletes
 //
 // A member remembers a delete as a tombstone until every member has it and
-// Config.TombstoneMinAge has passed. Then all members forget it.
+// Config.TombstoneMinAge has passed. Then all members forget it, unless it is one of the newest
+// deletes of a list (reconcile.List.Lasting).
 //
 // A member that crashed or cannot be reached blocks tombstones. That ends when
 // Config.ForgetAfter has passed, when Node.Remove is called, or when a map has too many

@@ -47,9 +47,6 @@ func (f *firstReads) Subscribe(on *feature.Hooks) {
 		delete(f.starts, m)
 	})
 	on.Begun.Add(func(m *feature.Map) {
-		if b := f.maps.bindingOf(m); b.counts != nil || b.sides.hasConnections {
-			m.State.Loader.Ignore()
-		}
 		if m.State.Loader.Starting() { // The report about a kernel map ends when a loader replaces that map.
 			f.host.Board.Clear(status.CodeFirstRead, m.Name)
 		}

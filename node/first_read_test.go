@@ -26,11 +26,12 @@ const (
 	overnight      = forgetAfter + pastTombstones
 )
 
-// threeHosts starts three hosts that hold the keys 1 and 2.
+// threeHosts starts three hosts that hold the keys 1 and 2. They collect all old tombstones.
 func threeHosts(t *testing.T, mode func(*node.Config)) (r *nodetest.Rig, a, b, c *nodetest.Host) {
 	r = nodetest.New(t, 1, nodetest.LAN)
 	a, b, c = r.PrepareHost(0), r.PrepareHost(1), r.PrepareHost(2)
 	for _, h := range []*nodetest.Host{a, b, c} {
+		nodetest.Forgets(&h.Config)
 		mode(&h.Config)
 		h.Config.TombstoneMinAge, h.Config.ForgetAfter, h.Config.SyncInterval = tombstoneAge, forgetAfter, 5*time.Second
 		h.Up()

@@ -187,6 +187,7 @@ func copied(t *testing.T, h *nodetest.Host, c node.MapConfig) node.MapConfig {
 func startWithPast(t *testing.T) quotaHosts {
 	hosts := startQuota(t, 1, quotaFields, func(c *node.Config) {
 		c.TombstoneMinAge, c.SyncInterval = tombstoneAge, 5*time.Second
+		nodetest.Forgets(c)
 	})
 	hosts.add(t, 300)
 	hosts.want(t, "at first", 900)

@@ -56,6 +56,7 @@ func listHosts(t *testing.T, count int, shape mapwatch.Shape, change func(*node.
 		h := &listHost{Host: r.HostOf(r.Prepare(i, shape))}
 		h.Config.TombstoneMinAge, h.Config.ForgetAfter = 5*time.Second, 2*time.Minute
 		h.Config.Logger = slog.New(slog.NewTextHandler(h, nil))
+		nodetest.Forgets(&h.Config)
 		change(&h.Config)
 		h.Member = r.Start(h.Config, h.Kernel, h.Map)
 		hosts = append(hosts, h)

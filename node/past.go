@@ -23,7 +23,9 @@ type past struct {
 	mapMeta
 	entries reconcile.Past // entries.Store is nil if the entries are unknown.
 	counts  *pastCounts    // counts is nil if the counts are unknown.
-	refills bool           // See binding.refills.
+	// outdated means that the disk had stalled, so the agent may have written to another kernel map since.
+	outdated bool
+	refills  bool // See binding.refills.
 }
 
 // pastCounts is the part of a past that a map with count fields has.

@@ -196,16 +196,16 @@ func (h *pastHost) wantDump() {
 	wantDump(h.t, h.Member, map[string]*fake.Map{"bans": h.bans}, h.dump)
 }
 
-// wantNewVersion checks that h1 has given a key a version from after the release has stopped, and
+// wantNewVersion checks that h1 has given a key a later version than the release, and
 // copies that version to h.dump.
 func (h *pastHost) wantNewVersion(key uint32) {
 	h.t.Helper()
 	got, err := h.Entry(h.t.Context(), "bans", banKey(key))
-	if err != nil || got.Node != "h1" || got.Found || !got.Time.After(h.past.Stopped) {
+	want := h.dumped(key)
+	if err != nil || got.Node != "h1" || got.Found || !got.Time.After(want.Time) {
 		h.t.Errorf("key %d has the version %s (found=%v, %v), want a new one of h1", key, versionOf(got), got.Found, err)
 		return
 	}
-	want := h.dumped(key)
 	want.Node, want.Time, want.Logical = got.Node, got.Time, got.Logical
 }
 

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -128,7 +129,7 @@ func (pr *progress) update() {
 	pr.ticks++
 	every := max(1, int(min(pr.cluster.MarkStep(), pr.minAge)/updatesPerStep/feature.Tick))
 	for i, b := range pr.maps.all {
-		if (pr.ticks+i)%every != 0 {
+		if (pr.ticks+i)%every != 0 || b.State.Unsettled.MayBackdate() {
 			continue
 		}
 		if (b.announcement == knownFromStart || b.announcement == announcedLate) && (b.Stage == feature.Live || b.Stage == feature.Waiting) {
@@ -147,8 +148,34 @@ func (b *binding) crowded() bool { return b.churns() || b.State.LRU.Cache.Crowde
 
 // churns reports whether programs delete so much that tombstones would take most of the memory.
 func (b *binding) churns() bool {
+	if list := b.countedList(); list != nil {
+		return list.churns()
+	}
 	_, tombstones := b.State.Store.Len()
-	return tombstones > feature.TombstoneLimit(b.Shape.MaxEntries)
+	size := cmp.Or(b.Shape.MaxEntries, b.State.List.Lasting()) // A map that began closed has no size.
+	return tombstones > feature.TombstoneLimit(size)
+}
+
+// countedList returns the map whose counts b stores, if b has the reset of one of that map's lasting
+// deletes, or else nil. The reset must last as long, also if the key has been inserted again.
+func (b *binding) countedList() *binding {
+	list := b.countsOf
+	if list == nil || list.State.List.Lasting() == 0 || list.counts.sums.LastDelete() <= list.State.Store.Progress().Floor() {
+		return nil
+	}
+	return list
+}
+
+// spareLasting lowers a floor so that the map's lasting tombstones stay. It may read the whole store.
+func (b *binding) spareLasting(floor int64) int64 {
+	if list := b.countedList(); list != nil {
+		return min(floor, list.State.Store.Progress().Floor())
+	}
+	lasting := b.State.List.Lasting()
+	if lasting == 0 {
+		return floor
+	}
+	return min(floor, max(b.State.Store.FloorKeeping(lasting), b.State.LRU.Cache.DroppedUpTo()))
 }
 
 // updateMap updates the watermarks of one map, and collects the tombstones that all members have. If waits is set, seeds that
@@ -202,8 +229,9 @@ func (pr *progress) updateMap(b *binding, wall int64, waits, crowded bool) {
 		p.Release(member, wall)
 	}
 	floor := min(stable, reported-int64(age))
-	if step := int64(min(age/floorSteps, maxFloorStep)); floor >= p.Floor()+step {
-		b.State.Store.RaiseFloor(floor, pr.busy(&b.Map))
+	if step := int64(min(age/floorSteps, maxFloorStep)); floor >= max(p.Floor(), b.allowedFloor)+step {
+		b.allowedFloor = floor
+		b.State.Store.RaiseFloor(b.spareLasting(floor), pr.busy(&b.Map))
 		b.State.Stamps.SetWatermark(pr.promise)
 	}
 	b.State.Store.Collect(pr.busy(&b.Map))
@@ -229,7 +257,10 @@ func (pr *progress) raiseFloorToDropped(b *feature.Map, now int64) {
 
 // heldBackBy returns the member or the seed that keeps the tombstones of a map for too long; empty for none.
 func (pr *progress) heldBackBy(b *binding, wall int64) string {
-	if pr.holdsTombstones(b, pr.clock.now()) { // No member is at fault.
+	_, tombstones := b.State.Store.Len()
+	lasting := b.State.List.Lasting()
+	staysAnyway := lasting > 0 && tombstones <= lasting
+	if staysAnyway || pr.holdsTombstones(b, pr.clock.now()) { // No member is at fault.
 		return ""
 	}
 	p := b.State.Store.Progress()

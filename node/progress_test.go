@@ -30,6 +30,7 @@ func forgetful(t *testing.T, members int) *nodetest.Rig {
 func startForgetful(r *nodetest.Rig, i int) *nodetest.Member {
 	c, kernel, m := r.Prepare(i, mapwatch.Shape{})
 	c.TombstoneMinAge, c.ForgetAfter = time.Minute, 10*time.Minute
+	nodetest.Forgets(&c)
 	return r.Start(c, kernel, m)
 }
 
@@ -264,6 +265,7 @@ func TestTombstonesWaitForSeeds(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
 		c, kernel, m := r.Prepare(0, mapwatch.Shape{})
 		c.TombstoneMinAge, c.ForgetAfter = time.Minute, 10*time.Minute
+		nodetest.Forgets(&c)
 		c.Join = []string{"10.0.0.2:7946", "10.0.0.9:7946"}
 		a := r.Start(c, kernel, m)
 		startForgetful(r, 1)

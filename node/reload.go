@@ -351,7 +351,7 @@ func (bd *binder) forget(ctx context.Context, b *binding) {
 	bd.keepPast(b, wanted)
 	bd.removeBinding(b)
 	if wanted && b.next != nil && b.SameMap(c) {
-		bd.addLate(ctx, c, b.next)
+		bd.addLate(ctx, c, b.next, false)
 	} else {
 		if b.next != nil {
 			b.next.Close()
@@ -401,12 +401,12 @@ func (bd *binder) removeBinding(b *binding) {
 	}
 }
 
-// addLate adds a binding for a map that came while the Node runs.
-func (bd *binder) addLate(ctx context.Context, c option.Parsed, m hostmap.Map) {
+// addLate adds a binding for a map that came while the Node runs. adopt explains appeared.
+func (bd *binder) addLate(ctx context.Context, c option.Parsed, m hostmap.Map, appeared bool) {
 	b := bd.addMap(c, m)
 	b.announcement = unannounced
 	bd.capture.outdate()
-	if bd.adopt(ctx, b) != nil {
+	if bd.adopt(ctx, b, appeared) != nil {
 		bd.convertLate(ctx, b)
 	}
 }

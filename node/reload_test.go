@@ -44,7 +44,7 @@ func TestReloadMaps(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
-		a, b := r.StartHost(0), r.StartHost(1)
+		a, b := r.StartForgetfulHost(0), r.StartForgetfulHost(1)
 		other := node.MapConfig{Name: "other", Target: otherPin}
 		am, bm := a.Kernel.AddMap(mapwatch.Shape{Target: otherPin}), b.Kernel.AddMap(mapwatch.Shape{Target: otherPin})
 		nodetest.Pass(5 * time.Second)

@@ -4,7 +4,9 @@ import (
 	"context"
 	"slices"
 
+	"github.com/mapgossip/mapgossip/internal/advisor/sample"
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/reconcile"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
@@ -43,7 +45,8 @@ func (s Subject) Users(programs []mapwatch.Program) (ids []uint32) {
 type Analysis struct {
 	Programs []uint32 // Programs has the IDs of the programs that use the map.
 	Proofs   []Proof
-	Err      error // Err says why the programs could not be read.
+	Access   reconcile.Access // Access is not valid after an error.
+	Err      error            // Err says why the programs could not be read.
 }
 
 // Analyze returns an Analysis for each subject. It blocks for up to a second for each program that
@@ -58,13 +61,27 @@ func Analyze(ctx context.Context, kernel mapwatch.Kernel, subjects []Subject) []
 		a := &results[i]
 		a.Programs = s.Users(programs)
 		a.Err = err
+		a.Access = reconcile.AccessReads
 		if len(a.Programs) == 0 {
 			continue
 		}
 		var uses []code.Use
 		uses, a.Err = kernel.Uses(ctx, s.IDs)
 		uses = slices.DeleteFunc(slices.Clone(uses), func(u code.Use) bool { return !slices.Contains(s.IDs, u.Map) })
+		a.Access = accessOf(uses)
 		a.Proofs = Prove(s, s.Config.Types, uses)
 	}
 	return results
+}
+
+// accessOf returns the most that the uses of one map do to it.
+func accessOf(uses []code.Use) reconcile.Access {
+	stores := func(u code.Use) bool { return !u.Key && (u.Does.Writes() || u.Does == code.StoresUnknown) }
+	switch {
+	case sample.Inserts(uses):
+		return reconcile.AccessInserts
+	case slices.ContainsFunc(uses, stores):
+		return reconcile.AccessStores
+	}
+	return reconcile.AccessReads
 }

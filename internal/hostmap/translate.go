@@ -178,6 +178,7 @@ func (m *Translated) Instruct(r *reconcile.Map) {
 	r.Values.AppendLocal = value.AppendLocal
 	r.Values.AppendCounts = value.AppendCounts
 	r.Values.AppendInserted = value.AppendInserted
+	r.Values.WithTimes = value.WithTimes
 	r.Values.HasLocalBits = value.HasLocalBits()
 	r.Values.HasInitial = value.HasInitial()
 	if m.anyCPU {
@@ -467,7 +468,7 @@ func (m *Translated) Apply(ops []mapwatch.Op) {
 			m.noteMootKey(op.Err, op.Value)
 			continue
 		}
-		write := mapwatch.Op{Key: memory[at:len(memory):len(memory)], Delete: op.Delete, IfAbsent: op.IfAbsent}
+		write := mapwatch.Op{Key: memory[at:len(memory):len(memory)], Delete: op.Delete, IfAbsent: op.IfAbsent, IfPresent: op.IfPresent}
 		entry := op.Value
 		outdated := m.levelling(op.Key)
 		levels := outdated != nil

@@ -119,6 +119,7 @@ func (s Set) Rules(p *Parsed, scanInterval time.Duration, hasTimer func(name str
 		Pair:         p.Apply == ApplyTakeover,
 		PerCPU:       p.PerCPU != "",
 		AnyCPU:       p.PerCPU == PerCPUAny || p.PerCPU == PerCPUSum,
+		TakesPorts:   len(p.Allocators) > 0,
 		Beside:       s.HasBeside(p),
 		HasCounts:    slices.ContainsFunc(p.FieldList, func(f schema.Field) bool { return f.Kind == schema.Count }),
 		Connections:  p.Expire > 0 && s.ConnectionEvidence(p, hasTimer) != "",

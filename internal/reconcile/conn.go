@@ -140,7 +140,7 @@ func (cs *Conns) changed(slot crdt.Slot) {
 // the entry cur a new version, so that other hosts learn that the element is in use. The write
 // happened at the boot time at, which is the wall time wall.
 func (cs *Conns) needsRefresh(slot crdt.Slot, cur *crdt.Entry, at, wall int64) bool {
-	return cs.m.options.Refresh > 0 && cs.isDue(slot, *cur, at, wall)
+	return cs.m.options.Refresh > 0 && !cs.m.uses.applies() && cs.isDue(slot, *cur, at, wall)
 }
 
 // programWrote notes that a program gave the content c to a key that the store already has, at the

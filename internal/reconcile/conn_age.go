@@ -83,7 +83,8 @@ func (cs *Conns) age(slot crdt.Slot, kernel Content, at, wall, now int64) {
 			// Keep does). If the packet time in the entry lags behind, other hosts' programs would take the connection for idle,
 			// and delete it early.
 			stale := m.Values.lead(kernel.Value, e.Value) >= m.options.Refresh
-			if cs.isDue(slot, e, at, wall) || stale || m.options.OneHost && e.Version.Member != m.member && !m.Values.untimed() {
+			isDue := cs.isDue(slot, e, at, wall) && !m.uses.isUse(contentOf(e), kernel) // A use in a list leaves the version old.
+			if isDue || stale || m.options.OneHost && e.Version.Member != m.member && !m.Values.untimed() {
 				cs.refresh(slot, e, kernel, at, wall, now)
 			}
 			m.Rechecks.postpone(slot) // The use may still need a version when no packet has followed it.
@@ -143,7 +144,12 @@ func (cs *Conns) refresh(slot crdt.Slot, e crdt.Entry, kernel Content, at, wall,
 	seenAt := wall - (at - m.keys.last(usedHere, slot))
 	version := m.Stamps.ofUse(e, kernel, seenAt, wall)
 	m.Numbers.keepNames(slot, kernel)
-	e.Value = kernel.Value
+	if m.uses.isUse(contentOf(e), kernel) {
+		e = m.uses.entryOf(slot, e, kernel.Value)
+		version = e.Version
+	} else {
+		e.Value = kernel.Value
+	}
 	wasRecheck := m.Rechecks.touched.has(slot)
 	if !m.renew(slot, e, version, now) {
 		return

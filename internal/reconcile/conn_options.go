@@ -24,6 +24,15 @@ func (o *Options) owned() bool {
 // HasOwners reports whether the entries have owners, or are parts of connections that do.
 func (m *Map) HasOwners() bool { return m.options.owned() || m.options.Kept > 0 || m.options.Keeps }
 
+// isList reports whether the map is a list, settings or counters, and no table of connections.
+func (o *Options) isList() bool {
+	isLinked := o.Kept > 0 || o.Keeps
+	return !o.owned() && !o.OneHost && !isLinked && !o.adoptsTimers() && !o.TakesPorts && !o.Connections
+}
+
+// keepsDeletes reports whether the map is a list whose entries stay until they are deleted.
+func (o *Options) keepsDeletes() bool { return o.isList() && o.Expire == 0 }
+
 // impliesExpiry reports whether the agent deletes the entries that no program will ever delete,
 // such as the idle connections of a host that has died. Options.IdleTimeout turns this implied
 // expiry on, unless Options.Expire deletes all old entries anyway.

@@ -149,6 +149,9 @@ func (f *Preexisting) resolveByEvidence(slot crdt.Slot, cur crdt.Entry, d disput
 	ours := contender{member: m.member, value: cur.Value}
 	theirs := contender{member: d.rival.Version.Member, value: d.rival.Value}
 	v := weigh(&m.Values, ours, theirs, r.writers, r.anywhere)
+	if m.options.isList() {
+		v.wins = v.wins && f.outbidsInList(cur, d.rival, v.evidence, r)
+	}
 	winsByRole, rolesDecide := f.winsByRole(cur)
 	if v.evidence.isWeak() && rolesDecide {
 		v.wins = winsByRole
@@ -163,6 +166,25 @@ func (f *Preexisting) resolveByEvidence(slot crdt.Slot, cur crdt.Entry, d disput
 	}
 	f.carryOut(slot, cur, d, v, r)
 	return true
+}
+
+// outbidsInList reports whether evidence for cur is good enough in a list. Otherwise the versions decide,
+// so the agent that started first wins.
+func (f *Preexisting) outbidsInList(cur, rival crdt.Entry, evidence evidence, r resolution) bool {
+	if !f.joinsList(cur, rival) {
+		return evidence.isStrong()
+	}
+	// A map without options can hold connections, for which the other host's loader has made blanks.
+	return evidence == blankWords && r.writers.hasOnly(f.m.member, rival.Version.Member)
+}
+
+// joinsList reports whether cur is an element with which this host has joined a list that the rival's
+// agent was already replicating. If BPF programs may write the replicated bytes, the elements may be connections.
+func (f *Preexisting) joinsList(cur, rival crdt.Entry) bool {
+	startedLater := madeAt(cur.Version)-madeAt(rival.Version) > observation
+	m := f.m
+	storesOnlyInFields := m.Access == AccessStores && !m.options.Static
+	return startedLater && m.options.isList() && (m.Access == AccessReads || storesOnlyInFields)
 }
 
 // winsByRole chooses between the pre-existing elements of an active host and its standby. wins says

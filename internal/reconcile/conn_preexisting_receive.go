@@ -17,6 +17,9 @@ func (f *Preexisting) contests(slot crdt.Slot, cur, e crdt.Entry, from string, j
 	if !anyPreexisting || e.Compare(cur) <= 0 || f.disputes[slot].phase == lost {
 		return false
 	}
+	if e.Version == cur.Version && m.uses.isUse(contentOf(cur), contentOf(e)) {
+		return false
+	}
 	if m.FirstRead.isWrongGuess(cur, e, from) {
 		m.FirstRead.dispute(slot)
 		return true
@@ -93,7 +96,7 @@ func (f *Preexisting) contestsByValue(slot crdt.Slot, cur, e crdt.Entry, here bo
 		return false, true
 	// e has zeros where cur has data, and no data that cur lacks. So cur wins, whatever the traffic
 	// shows.
-	case here && isPreexisting(e.Version) && isBlankOf(e.Value, cur.Value):
+	case here && isPreexisting(e.Version) && isBlankOf(e.Value, cur.Value) && !f.joinsList(cur, e):
 		f.publish(cur, f.next(e.Version), now)
 		return true, true
 	}

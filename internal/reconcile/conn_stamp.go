@@ -22,7 +22,7 @@ func (s *Stamps) afterPreexisting(v crdt.Version) crdt.Version {
 // is the version of the dependent's tombstone. Another host may have given the key to a new connection
 // since the delete, so the result loses to each write that this member may not have received yet.
 func (s *Stamps) ofRestore(ended crdt.Version) crdt.Version {
-	return crdt.Version{Time: crdt.Timestamp{Wall: max(ended.Time.Wall, s.progress.Complete(s.member), s.progress.Floor()) + 1}, Member: s.member}
+	return s.ofUnseen(max(ended.Time.Wall, s.progress.Complete(s.member)))
 }
 
 // ofUse returns the version with which this host publishes that it has used an element. If the

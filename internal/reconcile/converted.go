@@ -124,10 +124,7 @@ func (f *FirstRead) weighMigration(slot crdt.Slot, e crdt.Entry, kernel Content)
 	if len(resized) != len(e.Value) || m.options.SendOnly || m.Values.isZero(kernel) {
 		return
 	}
-	relevant := m.Values.steady
-	if relevant == nil {
-		relevant = m.Values.normal
-	}
+	relevant := m.Values.withoutTimes()
 	loaded := m.Values.reduce(relevant, kernel, 0)
 	converted := m.Values.reduce(relevant, contentOf(e), 1)
 	differs := !bytes.Equal(loaded, converted)
@@ -135,7 +132,7 @@ func (f *FirstRead) weighMigration(slot crdt.Slot, e crdt.Entry, kernel Content)
 	switch {
 	case isPreexisting(e.Version) && e.Version.Member == m.member:
 		signs.certain = signs.certain || differs
-	case !m.Loader.applies() || m.Loader.Has(slot):
+	case !m.Loader.reports() || m.Loader.notes.at(slot) >= NoteWritten:
 	case differs:
 		signs.altered++
 	default:

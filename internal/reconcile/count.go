@@ -73,7 +73,8 @@ type Counts struct {
 	readings elementTable[reading]  // If the map evicts, readings has the elements that have had an exchange.
 	deferred elementTable[struct{}] // These elements wait for ReadDeferred.
 
-	seedAuthors int // No element has had a seed of seedAuthor(seedAuthors) or a later one.
+	lastDelete  int64 // See LastDelete.
+	seedAuthors int   // No element has had a seed of seedAuthor(seedAuthors) or a later one.
 
 	provenance provenance
 	guesses    Guesses

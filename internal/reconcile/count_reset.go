@@ -109,6 +109,9 @@ func (c *Counts) merge(e crdt.Entry) (crdt.Slot, bool, error) {
 		return slot, false, err
 	}
 	c.sumOf(element).generation = latest
+	if isBase && e.Deleted {
+		c.lastDelete = max(c.lastDelete, e.Version.Time.Wall)
+	}
 	if isBase || latest > before {
 		// Release 0.6.0 learns of a reset only by these tombstones.
 		ownReset := isBase && !e.Deleted && e.Version.Member == c.Map.member
@@ -197,6 +200,9 @@ func (c *Counts) resetByDelete(element []byte, deleted crdt.Version) {
 	isNew := !base.Deleted || base.Version.Time.Wall < deleted.Time.Wall
 	hasShares := known && s.live != 0
 	concernsThisMember := own || hasShares
+	if own && base.Version.Time.Wall < deleted.Time.Wall { // A delete that nobody saw has an early version.
+		deleted.Time.Wall = max(deleted.Time.Wall, c.Map.Stamps.Watermark())
+	}
 	if !isNew || !concernsThisMember || deleted.Time.Wall < c.Map.Stamps.Watermark() {
 		return
 	}
@@ -206,6 +212,9 @@ func (c *Counts) resetByDelete(element []byte, deleted crdt.Version) {
 	c.note(slot, won, own)
 	c.Touch(element)
 }
+
+// LastDelete returns the wall time of the latest reset by a delete, or 0.
+func (c *Counts) LastDelete() int64 { return c.lastDelete }
 
 // End drops the counts that an element has now. Each member does that by itself.
 func (c *Counts) End(element []byte) { c.end(element, true) }

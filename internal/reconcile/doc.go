@@ -55,7 +55,7 @@
 //	restart*.go  what the first scan concludes from the Past
 //	standing.go  Standing: what the disk says about an entry and the kernel map
 //	first_read.go  FirstRead: what becomes of the elements that a loader has written
-//	first_read_loader.go  LoaderKeys: which keys a loader has stopped writing
+//	first_read_loader.go  LoaderKeys: when a loader has changed its mind, or omits a key
 //	scan_*.go    change scans, the pace of a scan, and reads of recently inserted keys
 //	copies*.go   a key with several copies, or with a value for each CPU
 //	host_*.go    times and numbers that are valid on one host only
@@ -63,7 +63,8 @@
 //	operator.go  Map.Edit: an operator writes or deletes a key
 //	initial.go   elements of an array that have only initial bytes
 //	private.go   elements that are replicated only while an entry refers to them
-//	list.go      List: warnings for blocklists
+//	list.go      List: how long deletes last, and warnings for blocklists
+//	list_use.go  uses that must not undo a delete
 //	fight.go     Fights: hosts that keep undoing each other
 //	lag.go       Lags: how long a remote write takes to reach this kernel map
 //

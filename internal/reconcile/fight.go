@@ -173,8 +173,5 @@ func (o *Options) hasConnections() bool { return o.tracksUse() || o.Keeps || o.P
 
 // timeless returns a fingerprint of a content's relevant bytes, apart from its time fields.
 func (v *Values) timeless(c Content) fingerprint {
-	if v.steady == nil {
-		return v.fingerprint(c)
-	}
-	return Content{c.Present, v.reduce(v.steady, c, 0)}.fingerprint(v.seed)
+	return Content{c.Present, v.reduce(v.withoutTimes(), c, 0)}.fingerprint(v.seed)
 }

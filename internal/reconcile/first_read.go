@@ -10,7 +10,8 @@ import (
 )
 
 // The first read of a kernel map finds elements of unknown age, such as those that a loader has
-// written. The cluster's entries win over them, and their other keys are added to the cluster.
+// written. The cluster's entries win over them, except as in first_read_loader.go, and their other
+// keys are added to the cluster.
 //
 // A member that was absent for long may hold keys that the cluster has deleted and forgotten, so
 // other members answer its pre-existing elements with tombstones (Map.Receive). That is a guess. A
@@ -166,13 +167,20 @@ func (f *FirstRead) imported(slot crdt.Slot, e crdt.Entry) {
 		return
 	}
 	f.saw(slot, contentOf(e))
-	f.m.Loader.wrote(slot)
+	f.m.Loader.loaded(slot, &e, contentOf(e))
 	switch t := f.m.Stamps.importTime; {
 	case t.Wall != 0: // The map was filled before it got this kernel map.
 		f.countAdded(e)
 	case f.complete && e.Version.Time == t && !slices.Contains(f.pending, t):
 		f.pending = append(f.pending, t)
 	}
+}
+
+// agrees reports whether e, the entry in slot, is older than the kernel map and equals the element that
+// the first read has found. It returns false after Conclude.
+func (f *FirstRead) agrees(slot crdt.Slot, e *crdt.Entry) bool {
+	wasRead := int(slot) < len(f.read) && f.read[slot] != 0
+	return wasRead && e.Version.Time.Wall < f.began && f.read[slot] == f.m.Values.fingerprint(contentOf(*e))
 }
 
 // prevailed notes that the element of e has won over another host's pre-existing value, such as the
@@ -285,7 +293,9 @@ func (f *FirstRead) StampNew(wall, now int64) {
 			return
 		}
 		if e, known := m.Store.At(f.next); known && f.isNew(e) {
+			note := m.Loader.notes.at(f.next)
 			m.Conns.Preexisting.publish(e, m.Stamps.version(wall, crdt.Timestamp{}), now)
+			m.Loader.notes.set(f.next, note) // The entry is still the loader's.
 			stamped++
 		}
 	}

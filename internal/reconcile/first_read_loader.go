@@ -1,62 +1,143 @@
 package reconcile
 
 import (
-	"slices"
+	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// LoaderKeys follows which keys this host's loader has written, to find the keys that it wrote into the
-// previous kernel map but omits from the present one. The agent restores those keys like all others,
-// because a slow loader and a revocation look the same.
+// The cluster's entries win over what a loader writes into a new kernel map, unless the loader has
+// changed its mind since it filled the previous one:
 //
-// The loader's keys are those that the first scan of a new kernel map finds, and those that programs
-// write until EndStart. Versions cannot name them: if every host's loader writes a key, its entry has
-// the version of only one host, and an operator's edit has a version of the same kind.
+//   - It adds a key whose tombstone is old, and was applied to the previous kernel map. A loader that
+//     restores a saved list therefore revives nothing.
+//   - It writes another value, and the entry is still what it wrote before.
+//
+// A key that the loader omits is restored and reported, because a slow loader looks the same.
+//
+// HAZARD: a loader copies the old kernel map at one start, and writes its defaults at the next. That
+// looks like a change of mind, so the defaults win.
+
+// LoaderNote says what this host's loader has to do with a key. Versions cannot: if every host's loader
+// writes a key, its entry has the version of only one host. Agents save the numbers with the entries.
+type LoaderNote uint8
+
+const (
+	NoteNone      LoaderNote = iota // The loader has not written the key.
+	NoteOverruled                   // The loader may list the key, but it is deleted, or an operator's.
+	NoteWritten                     // The loader has written the key.
+	NoteCurrent                     // The loader has written the key, and nobody has since.
+)
+
+// loaderNotes has a LoaderNote for each slot.
+type loaderNotes []LoaderNote
+
+func (all loaderNotes) at(slot crdt.Slot) LoaderNote {
+	if int(slot) < len(all) {
+		return all[slot]
+	}
+	return NoteNone
+}
+
+func (all *loaderNotes) set(slot crdt.Slot, n LoaderNote) {
+	if all.at(slot) == n {
+		return
+	}
+	if missing := int(slot) + 1 - len(*all); missing > 0 {
+		*all = append(*all, make(loaderNotes, missing)...)
+	}
+	(*all)[slot] = n
+}
+
+// LoaderKeys follows what this host's loader writes: the elements that the first scan of a new kernel
+// map finds, and the keys that programs write until EndStart.
 type LoaderKeys struct {
-	m        *Map
-	ignored  bool    // See Ignore.
-	starting bool    // A write by a program counts as the loader's.
-	omitted  slotSet // omitted has the loader's keys of the previous kernel map that no program has written since.
-	loaderSets
+	// Detached means that the target no longer leads to the kernel map, so no loader reads it any more.
+	Detached bool
+
+	m         *Map
+	minAge    time.Duration // See Opening.TombstoneMinAge.
+	fresh     bool          // See Opening.Fresh.
+	starting  bool          // A write by a program counts as the loader's.
+	loadedAny bool          // The first scan has found an element.
+	// stale has the keys whose note stems from an earlier kernel map, until EndStart. omitted has those
+	// that were live and no operator's, for the report.
+	stale, omitted slotSet
+	notes          loaderNotes
+	keepsVersion   bool // See merging.
+	seen           bool // See Seen.
 }
 
-// loaderSets is the part of LoaderKeys that passes from one Map to the next.
-type loaderSets struct {
-	keys    slotSet // keys has the loader's keys. Until EndStart, it includes the omitted ones.
-	unsaved slotSet // These slots have entered or left keys since TakeUnsaved.
-}
-
-// Ignore notes that the elements are no rules of a loader, although the Options do not show that.
-func (l *LoaderKeys) Ignore() { l.ignored = true }
-
-func (l *LoaderKeys) applies() bool {
+// reports says whether an omitted key means anything. Programs add counters by themselves, a send-only
+// map is not restored, and copies come and go.
+func (l *LoaderKeys) reports() bool {
 	o := &l.m.options
-	return !l.ignored && l.m.FirstRead.applies() && !o.Connections && !o.SendOnly && !o.Copies
+	return o.isList() && !o.HasCounts && !o.SendOnly && !o.Copies
 }
 
-// begin takes the loader's keys of the Past. same says whether the kernel map has stayed, so that it
-// has the keys of all hosts.
-func (l *LoaderKeys) begin(sets loaderSets, same bool) {
-	l.loaderSets = sets
-	l.starting = !same
+// begin continues the notes of a Past. A kernel map that has stayed has the keys of all hosts.
+func (l *LoaderKeys) begin(past *Past, how Opening) {
+	l.notes, l.seen = past.loader, past.LoaderSeen
+	l.minAge = how.TombstoneMinAge
+	l.fresh = how.Fresh
+	l.starting = !how.Proved && past.Earlier == nil
+	if !l.starting {
+		return
+	}
+	for slot, note := range l.notes {
+		l.stale.put(crdt.Slot(slot), note != NoteNone)
+		l.omitted.put(crdt.Slot(slot), note >= NoteWritten)
+	}
+}
+
+// imported notes that the first scan is over.
+func (l *LoaderKeys) imported() {
 	if l.starting {
-		l.omitted = slices.Clone(l.keys)
+		l.seen = l.fresh
+	}
+}
+
+// Seen reports whether the notes stem from a kernel map that only the loader had written. What an agent
+// finds at its very first start can be anybody's.
+func (l *LoaderKeys) Seen() bool { return l.seen }
+
+// Note returns what the caller must save with the entry in a slot.
+func (l *LoaderKeys) Note(slot crdt.Slot) LoaderNote { return l.notes.at(slot) }
+
+// renote changes a note, and has it saved.
+func (l *LoaderKeys) renote(slot crdt.Slot, n LoaderNote) {
+	if l.notes.at(slot) != n {
+		l.notes.set(slot, n)
+		l.m.out.Save = append(l.m.out.Save, slot)
 	}
 }
 
 // Starting reports whether EndStart is still due for the present kernel map.
 func (l *LoaderKeys) Starting() bool { return l.starting }
 
-// EndStart notes that the loader has had the time to write its keys.
+// EndStart notes that the loader has had the time to write its keys. It forgets at most stampLimit
+// keys, so call it for as long as Starting is true.
 func (l *LoaderKeys) EndStart() {
+	// No scan sees a slow loader write a value that the agent has just restored.
+	mayBeUnseen := l.m.NoRecords && !l.loadedAny
+	forgotten := 0
+	for slot := range l.stale.all() {
+		if forgotten == stampLimit {
+			return
+		}
+		forgotten++
+		l.stale.remove(slot)
+		if e, _ := l.m.Store.At(slot); mayBeUnseen && l.isLive(&e) {
+			l.renote(slot, NoteOverruled)
+		} else {
+			l.renote(slot, NoteNone)
+		}
+	}
 	l.starting = false
+	l.stale = nil
 	if l.omitted.len() == 0 {
 		l.omitted = nil
-	}
-	for slot := range l.omitted.all() {
-		l.remove(slot)
 	}
 }
 
@@ -64,7 +145,7 @@ func (l *LoaderKeys) EndStart() {
 // most limit of them. A key that is deleted, or that an operator writes on this host, stops counting.
 // The keys are valid until the next event.
 func (l *LoaderKeys) Omitted(limit int) (n int, keys [][]byte) {
-	if !l.applies() {
+	if !l.reports() {
 		return 0, nil
 	}
 	for slot := range l.omitted.all() {
@@ -77,41 +158,82 @@ func (l *LoaderKeys) Omitted(limit int) (n int, keys [][]byte) {
 	return l.omitted.len(), keys
 }
 
-// Has reports whether the key in a slot is one of the loader's.
-func (l *LoaderKeys) Has(slot crdt.Slot) bool { return l.keys.has(slot) }
-
-// TakeUnsaved returns at most limit slots for which Has may have changed since they were last returned.
-func (l *LoaderKeys) TakeUnsaved(limit int) (slots []crdt.Slot) {
-	for slot := range l.unsaved.all() {
-		if len(slots) == limit {
-			return slots
-		}
-		l.unsaved.remove(slot)
-		slots = append(slots, slot)
-	}
-	l.unsaved = nil
-	return slots
+// isLive reports whether an entry has a value that somebody has written.
+func (l *LoaderKeys) isLive(e *crdt.Entry) bool {
+	return !e.Deleted && !l.m.FirstRead.isBlank(e.Value)
 }
 
-// isLive reports whether the entry in a slot has a value that somebody has written.
-func (l *LoaderKeys) isLive(slot crdt.Slot) bool {
-	e, known := l.m.Store.At(slot)
-	return known && !e.Deleted && !l.m.FirstRead.isBlank(e.Value)
-}
-
-// found notes an element of unknown age whose key the store knows.
-func (l *LoaderKeys) found(slot crdt.Slot, kernel Content) {
+// found takes an element of unknown age whose key the store knows. If the loader has changed its mind,
+// the element becomes the entry.
+func (l *LoaderKeys) found(slot crdt.Slot, kernel Content, now int64) {
+	m := l.m
+	e, _ := m.Store.At(slot)
 	// An entry that has stopped waiting may have arrived, and been written, during the first scan.
-	mayBeAgents := l.m.restored.replaced() && !l.m.keys.waits(slot)
-	if !mayBeAgents && !l.m.FirstRead.isBlank(kernel.Value) {
-		l.wrote(slot)
+	mayBeAgents := m.restored.replaced() && !e.Deleted && !m.keys.waits(slot)
+	if mayBeAgents || m.FirstRead.isBlank(kernel.Value) || !m.options.isList() {
+		return
+	}
+	if l.hasChangedMind(slot, &e, kernel) {
+		l.publish(slot, e, kernel, now)
+		e, _ = m.Store.At(slot)
+	}
+	l.loaded(slot, &e, kernel)
+}
+
+// loaded notes that the first scan has read an element whose key has the entry e.
+func (l *LoaderKeys) loaded(slot crdt.Slot, e *crdt.Entry, kernel Content) {
+	if !l.starting || !l.m.options.isList() {
+		return
+	}
+	l.loadedAny = true
+	l.stale.remove(slot)
+	l.omitted.remove(slot)
+	switch {
+	case !l.isLive(e):
+		l.renote(slot, NoteOverruled)
+	case l.fresh && l.m.Values.timeless(kernel) == l.m.Values.timeless(contentOf(*e)):
+		l.renote(slot, NoteCurrent)
+	default:
+		l.renote(slot, NoteWritten)
+	}
+}
+
+// hasChangedMind reports whether the loader's element wins over the entry e.
+func (l *LoaderKeys) hasChangedMind(slot crdt.Slot, e *crdt.Entry, kernel Content) bool {
+	m := l.m
+	if !l.fresh || !l.seen || m.options.Updates != FateSpread {
+		return false
+	}
+	if e.Deleted {
+		isOld := ageOf(e.Version, m.FirstRead.began) >= l.minAge
+		return l.notes.at(slot) == NoteNone && isOld && !Dropped(*e) && m.options.keepsDeletes()
+	}
+	// A key can be read several times, with the values of several CPUs or copies.
+	wasCurrent := l.notes.at(slot) == NoteCurrent && l.stale.has(slot)
+	// Times that a loader restores after a reboot mean other moments.
+	return wasCurrent && m.Values.timeless(kernel) != m.Values.timeless(contentOf(*e))
+}
+
+// publish makes the loader's element the successor of the entry e. Its version loses to each write
+// that may not have arrived yet.
+func (l *LoaderKeys) publish(slot crdt.Slot, e crdt.Entry, kernel Content, now int64) {
+	m := l.m
+	if e.Deleted {
+		m.FirstRead.countAdded(e)
+	}
+	m.Numbers.keepNames(slot, kernel)
+	version := m.Stamps.ofUnseen(max(m.Store.Progress().Complete(m.member), madeAt(e.Version)))
+	if _, won, _ := m.mergeLocal(crdt.Entry{Key: e.Key, Value: kernel.Value, Version: version}, now); won { // The sizes fit.
+		m.Counters.Local++
+		m.changed(slot, "")
+		m.out.Unrecorded = append(m.out.Unrecorded, slot)
 	}
 }
 
 // recorded notes a record, which counts as a write even if it gets no version.
 func (l *LoaderKeys) recorded(c *mapwatch.Change) {
 	isWrite := c.Kind == mapwatch.Updated || c.Kind == mapwatch.Touched
-	isFollowing := (l.starting || len(l.omitted) > 0) && l.applies()
+	isFollowing := (l.starting || len(l.omitted) > 0) && l.m.options.isList()
 	if !isWrite || !isFollowing {
 		return
 	}
@@ -126,36 +248,64 @@ func (l *LoaderKeys) recorded(c *mapwatch.Change) {
 	}
 }
 
-// wrote notes that a program has written the key in a slot.
+// wrote notes that a program has written the key in a slot after the first scan. That program can be an
+// operator's tool, so the loader cannot take such a value back.
 func (l *LoaderKeys) wrote(slot crdt.Slot) {
 	isLoaders := l.starting || l.omitted.has(slot)
-	if !isLoaders {
+	if !isLoaders || !l.m.options.isList() {
 		return
 	}
 	l.omitted.remove(slot)
-	if !l.keys.has(slot) && l.applies() && l.isLive(slot) {
-		l.keys.add(slot)
-		l.unsaved.add(slot)
+	if e, _ := l.m.Store.At(slot); l.isLive(&e) {
+		l.stale.remove(slot)
+		l.renote(slot, max(l.notes.at(slot), NoteWritten))
 	}
 }
 
-// changed notes that the slot has a new entry, which may be a tombstone.
+// merging tells the next call of changed whether e only brings other times. Such a use is no write.
+func (l *LoaderKeys) merging(e *crdt.Entry) {
+	if l.m.Values.steady != nil && len(l.notes) > 0 {
+		cur, known := l.m.Store.Get(e.Key)
+		l.keepsVersion = known && cur.Version == e.Version
+	}
+}
+
+// changed notes that the slot has a new entry, which the caller saves.
 func (l *LoaderKeys) changed(slot crdt.Slot) {
-	isFollowed := l.keys.has(slot) || l.omitted.has(slot)
-	if isFollowed && !l.isLive(slot) {
-		l.forget(slot)
+	m := l.m
+	note := l.notes.at(slot)
+	missesDeletes := m.unbound || l.Detached || m.restored.replaced() || m.options.SendOnly
+	isFollowed := note != NoteNone || l.omitted.has(slot)
+	if !isFollowed && !(missesDeletes && m.options.isList()) {
+		return
+	}
+	e, _ := m.Store.At(slot)
+	switch {
+	case !l.isLive(&e):
+		l.omitted.remove(slot)
+		// A list that the loader has saved still has a key whose delete has missed the kernel map.
+		if note != NoteNone || missesDeletes {
+			l.notes.set(slot, NoteOverruled)
+		}
+		if note == NoteNone && m.restored.replaced() && !m.options.SendOnly {
+			l.stale.add(slot)
+		}
+	case l.fresh && note != NoteNone && m.FirstRead.agrees(slot, &e):
+		l.notes.set(slot, NoteCurrent)
+	case note == NoteCurrent && !l.keepsVersion:
+		l.notes.set(slot, NoteWritten)
 	}
 }
 
-// forget notes that the key in a slot is gone, or is an operator's now.
-func (l *LoaderKeys) forget(slot crdt.Slot) {
+// edited notes that an operator has written the key in a slot.
+func (l *LoaderKeys) edited(slot crdt.Slot) {
 	l.omitted.remove(slot)
-	l.remove(slot)
+	l.notes.set(slot, min(l.notes.at(slot), NoteOverruled))
 }
 
-func (l *LoaderKeys) remove(slot crdt.Slot) {
-	if l.keys.has(slot) {
-		l.keys.remove(slot)
-		l.unsaved.add(slot)
-	}
+// forget notes that the store is about to reuse a slot.
+func (l *LoaderKeys) forget(slot crdt.Slot) {
+	l.stale.remove(slot)
+	l.omitted.remove(slot)
+	l.notes.set(slot, NoteNone)
 }

@@ -2,7 +2,6 @@ package reconcile
 
 import (
 	"hash/maphash"
-	"slices"
 	"testing"
 	"time"
 
@@ -15,7 +14,6 @@ func loadedMap(elements int) *Map {
 	shape := mapwatch.Shape{Type: mapwatch.TypeHash, KeyBytes: 4, ValueBytes: 4, MaxEntries: elements}
 	m := New(shape, Options{}, "self", crdt.NewClock(time.Hour), maphash.MakeSeed())
 	m.FirstRead.Begin(int64(time.Hour))
-	m.Loader.begin(loaderSets{}, false)
 	var keys []byte
 	for i := range elements {
 		keys = append(keys, elementKey(i)...)
@@ -35,11 +33,17 @@ func TestFirstReadIsJudgedInSteps(t *testing.T) {
 	}
 }
 
-func TestLoaderKeysAreSavedInSteps(t *testing.T) {
-	loader := &loadedMap(5).Loader
-	for _, want := range [][]crdt.Slot{{0, 1}, {2, 3}, {4}, nil} {
-		if got := loader.TakeUnsaved(2); !slices.Equal(got, want) {
-			t.Fatalf("the next slots are %v, want %v", got, want)
+func TestOmittedKeysAreForgottenInSteps(t *testing.T) {
+	const elements = stampLimit + 1
+	m := loadedMap(elements)
+	m.Loader.begin(new(m.Close()), Opening{})
+	for _, starting := range []bool{true, false} {
+		m.Loader.EndStart()
+		if m.Loader.Starting() != starting {
+			t.Fatalf("Starting is %v, want %v", !starting, starting)
 		}
+	}
+	if n, _ := m.Loader.Omitted(0); n != elements || m.Loader.Note(elements-1) != NoteNone {
+		t.Errorf("%d keys count as omitted, want %d; the last one has the note %d", n, elements, m.Loader.Note(elements-1))
 	}
 }

@@ -14,7 +14,8 @@ const (
 	purgeWindow = time.Minute
 )
 
-// List detects three dangers to a blocklist or a similar map, so that the user can be warned:
+// List says how many deletes last, and detects three dangers to a blocklist or a similar map, so
+// that the user can be warned:
 //   - A program deletes most entries of other members at once (a purge), which removes them from
 //     all hosts.
 //   - Entries expire although a program keeps renewing them, because the agent cannot see the renewals.
@@ -29,6 +30,8 @@ type List struct {
 	member   string // this member's ID
 	fixed    bool   // the map is an array, or holds the totals of a Counts
 
+	maxLasting int // See Opening.MaxLasting.
+
 	deleted       int   // how many entries of other members the programs of this host have deleted in the current series
 	began, latest int64 // boot times of the first and the latest delete in the current series of deletes
 }
@@ -39,6 +42,18 @@ type List struct {
 func (l *List) NeedsTombstones() bool {
 	partOfConnection := l.options.owned() || l.options.Kept != 0
 	return !partOfConnection && !l.capacity.lru && !l.fixed
+}
+
+// Lasting returns how many of the newest tombstones stay indefinitely. In a list, a delete is a decision
+// like any value, and only its tombstone upholds it against a loader or an old image.
+func (l *List) Lasting() int {
+	if !l.options.keepsDeletes() {
+		return 0
+	}
+	if l.capacity.limit == 0 { // No kernel map has shown its size yet.
+		return l.maxLasting
+	}
+	return min(l.capacity.limit, l.maxLasting)
 }
 
 // ExpiresUnowned reports whether entries expire unless some host writes them again, in a map whose

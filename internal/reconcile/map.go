@@ -24,7 +24,7 @@ type Map struct {
 	List      List        // detects mass deletes and other dangers to a blocklist
 	Fights    Fights      // detects hosts that keep undoing each other
 	FirstRead FirstRead   // what becomes of the elements that a loader has written
-	Loader    LoaderKeys  // which keys this host's loader has written
+	Loader    LoaderKeys  // what this host's loader has written
 	Standby   Standby
 	Stamps    Stamps // makes the versions of local changes
 	Counters  Counters
@@ -33,6 +33,7 @@ type Map struct {
 	NoRecords bool // the kernel map has no hooks, so no record can be on its way
 	// FullCopies is how many copies each key has once its entry is written. It is 0 with Options.Apart.
 	FullCopies int
+	Access     Access // Access may be set at any time.
 
 	restored *restored // what the Past says about the kernel map; nil once the first scan is over
 	member   string
@@ -49,6 +50,7 @@ type Map struct {
 	cpus      cpuNotes
 	rewritten slotSet // These entries stem from a rewrite of an equal value, see record_repeats.go.
 
+	uses  listUses
 	found found // differences that are looked up at once, see plain_found.go
 
 	out  Ready       // what the next Ready returns
@@ -100,6 +102,7 @@ func assemble(store *crdt.Store, shape mapwatch.Shape, options Options, member s
 	m.Stamps = Stamps{clock: clock, progress: store.Progress(), member: member, options: &m.options, values: &m.Values}
 	m.Numbers, m.FirstRead = Numbers{m: m}, FirstRead{m: m}
 	m.Loader = LoaderKeys{m: m}
+	m.uses = listUses{m: m}
 	m.List = List{options: &m.options, store: store, keys: &m.keys, values: &m.Values, capacity: &m.Capacity, conns: &m.Conns, member: member, fixed: m.array}
 	m.Fights = Fights{options: &m.options, store: store, values: &m.Values, member: member}
 	m.Standby = Standby{store: store, keys: &m.keys, member: member}
@@ -117,6 +120,7 @@ func assemble(store *crdt.Store, shape mapwatch.Shape, options Options, member s
 // mergeChange merges an entry into the store. Use it for each version that a program may have caused, here or on another host.
 func (m *Map) mergeChange(e crdt.Entry, now int64) (slot crdt.Slot, won bool, err error) {
 	m.Conns.merging(&e, now)
+	m.Loader.merging(&e)
 	if m.unbound && m.restored.stayed() {
 		slot, won, err = m.mergeUnwritten(e)
 	} else {
@@ -133,6 +137,9 @@ func (m *Map) mergeLocal(e crdt.Entry, now int64) (slot crdt.Slot, won bool, err
 	e.Version = m.versionOfChange(e)
 	slot, known := m.Store.Find(e.Key)
 	if known {
+		if use, isUse := m.uses.of(slot, &e); isUse {
+			return m.mergeChange(use, now)
+		}
 		m.Fights.note(slot, &e, now)
 	}
 	counts := known && e.Deleted && m.List.countsDelete(slot)
@@ -149,6 +156,7 @@ func (m *Map) changed(slot crdt.Slot, from string) {
 	m.Rechecks.touch(slot)
 	m.rewritten.remove(slot)
 	m.Loader.changed(slot)
+	m.uses.forget(slot)
 	m.Conns.changed(slot)
 	if m.Capacity.lru {
 		m.LRU.changed(slot)

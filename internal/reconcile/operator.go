@@ -78,7 +78,7 @@ func (m *Map) EditAs(key []byte, c Content, version crdt.Version, now int64) (cr
 	}
 	m.Counters.Local++
 	m.changed(slot, "")
-	m.Loader.forget(slot)
+	m.Loader.edited(slot)
 	m.out.Unrecorded = append(m.out.Unrecorded, slot)
 	if known { // An eviction or a pending delete of the key's earlier element must not withhold or undo this write.
 		m.Conns.edited(slot)

@@ -36,10 +36,21 @@ type Options struct {
 	// excludes SendOnly and Apart.
 	Deadlines   bool
 	Connections bool // options or types suggest that the elements are connections: see Activity
+	TakesPorts  bool // the elements hold ports of an allocator, so they are connections
 	HasTimer    bool // the values have a bpf_timer
 	HasCounts   bool // the values have count fields
 	Static      bool // the values have no field that packets change, so Refresh cannot see a use
 }
+
+// Access is the most that any BPF program does to a map, as its code shows.
+type Access uint8
+
+const (
+	AccessUnknown Access = iota // The code was not read.
+	AccessReads                 // Only user space changes the map.
+	AccessStores                // Programs change elements, and insert none.
+	AccessInserts
+)
 
 // Fate is the policy for a change that a program makes on this host. Agents save the numbers.
 type Fate uint8

@@ -3,6 +3,7 @@ package reconcile
 import (
 	"hash/maphash"
 	"iter"
+	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/mapwatch"
@@ -18,6 +19,8 @@ type Past struct {
 	Complete bool
 	// Exchanged means that Store has got the entries of another member since it was saved or converted.
 	Exchanged bool
+	// LoaderSeen is the result of LoaderKeys.Seen.
+	LoaderSeen bool
 	// Behind is nil unless the disk had stalled, so that Store lacks recent changes.
 	Behind *Behind
 	// Earlier has entries that only date the elements of the same kernel map, and are not restored.
@@ -27,7 +30,7 @@ type Past struct {
 
 	standings standings
 	noted     slotSet // See savedStandings.noted.
-	loader    loaderSets
+	loader    loaderNotes
 	lastRead  int64 // See Map.SetLastRead.
 }
 
@@ -38,6 +41,12 @@ type Opening struct {
 	// Proved means that the kernel map had the entries of the Past, apart from those with a Standing.
 	// Only then is a difference a change by a program. Otherwise the entries win.
 	Proved bool
+	// Fresh means that a loader has just made the kernel map, and that no agent has written to it.
+	Fresh bool
+	// TombstoneMinAge is how long a delete wins over every loader, which may be restoring a backup.
+	TombstoneMinAge time.Duration
+	// MaxLasting limits List.Lasting.
+	MaxLasting int
 	// Was has the policies under which the kernel map was last compared, or is nil if they are unknown.
 	Was *Policies
 	// Moved has one function for each clock change after which the kernel map may still hold outdated
@@ -76,12 +85,13 @@ func (was *Policies) Then(later Policies) *Policies {
 }
 
 // Add merges an entry, and retains the memory of s. The error is that of crdt.Store.Merge.
-func (p *Past) Add(e crdt.Entry, s Standing) (crdt.Slot, error) {
+func (p *Past) Add(e crdt.Entry, s Standing, note LoaderNote) (crdt.Slot, error) {
 	slot, won, err := p.Store.Merge(e)
 	if !won {
 		return slot, err
 	}
 	p.standings.set(slot, s)
+	p.loader.set(slot, note)
 	if !s.isPlain() {
 		p.noted.add(slot)
 	}
@@ -91,33 +101,27 @@ func (p *Past) Add(e crdt.Entry, s Standing) (crdt.Slot, error) {
 // Standing returns what the kernel map may hold in place of the entry in a slot.
 func (p *Past) Standing(slot crdt.Slot) Standing { return p.standings.at(slot) }
 
-// TakeUnsaved yields the entries whose Standing the caller must save before it tells the disk that
+// TakeUnsaved yields the slots whose Standing the caller must save before it tells the disk that
 // the kernel has all entries.
-func (p *Past) TakeUnsaved() iter.Seq2[crdt.Entry, Standing] {
-	return func(yield func(crdt.Entry, Standing) bool) {
+func (p *Past) TakeUnsaved() iter.Seq[crdt.Slot] {
+	return func(yield func(crdt.Slot) bool) {
 		for slot := range p.standings.unwritten.all() {
 			if p.noted.has(slot) {
 				continue
 			}
 			p.noted.add(slot)
-			if e, known := p.Store.At(slot); known && !yield(e, p.standings.at(slot)) {
+			if !yield(slot) {
 				return
 			}
 		}
 	}
 }
 
-// IsLoaderKey reports whether this host's loader has written the key in a slot, see LoaderKeys.
-func (p *Past) IsLoaderKey(slot crdt.Slot) bool { return p.loader.keys.has(slot) }
+// LoaderNote returns the note of the entry in a slot.
+func (p *Past) LoaderNote(slot crdt.Slot) LoaderNote { return p.loader.at(slot) }
 
-// AddLoaderKey notes that this host's loader has written the key in a slot. saved says whether the
-// disk knows that.
-func (p *Past) AddLoaderKey(slot crdt.Slot, saved bool) {
-	p.loader.keys.add(slot)
-	if !saved {
-		p.loader.unsaved.add(slot)
-	}
-}
+// SetLoaderNote sets the note of the entry in a slot.
+func (p *Past) SetLoaderNote(slot crdt.Slot, n LoaderNote) { p.loader.set(slot, n) }
 
 // IsObsolete reports whether e is a saved tombstone that the kernel map has got, and that the store
 // would collect at once. The journal of a busy map has more such tombstones than the store ever held
@@ -137,7 +141,8 @@ func Open(shape mapwatch.Shape, options Options, member string, clock *crdt.Cloc
 	m.unbound = how.Closed
 	m.keys.saved.noted = past.noted
 	m.lastRead = past.lastRead
-	m.Loader.begin(past.loader, how.Proved || past.Earlier != nil)
+	m.List.maxLasting = how.MaxLasting
+	m.Loader.begin(&past, how)
 	m.FirstRead.resume(&past)
 	if hasEntries && past.Earlier == nil {
 		m.restore(&past, how)
@@ -147,7 +152,8 @@ func Open(shape mapwatch.Shape, options Options, member string, clock *crdt.Cloc
 
 // Close returns the Past of m, which must not be used afterwards. Carry out each Ready first.
 func (m *Map) Close() Past {
-	past := Past{Store: m.Store, Complete: m.FirstRead.complete, Exchanged: !m.FirstRead.isolated, noted: m.keys.saved.noted, loader: m.Loader.loaderSets, lastRead: m.lastRead}
+	past := Past{Store: m.Store, Complete: m.FirstRead.complete, Exchanged: !m.FirstRead.isolated, noted: m.keys.saved.noted, lastRead: m.lastRead}
+	past.loader, past.LoaderSeen = m.Loader.notes, m.Loader.seen
 	past.Earlier, past.SameLayout = m.FirstRead.earlier, m.FirstRead.sameLayout
 	if m.restored.stayed() {
 		past.standings = m.restored.keys

@@ -82,6 +82,7 @@ func (m *Map) Ready(limit int) (Ready, bool) {
 	} else {
 		m.out.Write = m.Backlog.take(m.out.Write[:0], limit)
 		m.Conns.writing()
+		m.uses.writing()
 	}
 	// Only once all writes are done is it known what the kernel holds in place of each entry, which is saved with the entry.
 	if len(m.out.Write) == 0 && m.Backlog.writes.Len() == 0 {
@@ -113,7 +114,11 @@ func (m *Map) Written(start, end, wall int64) {
 		if plain && m.writtenPlain(slot, op, start, end, wall) {
 			continue
 		}
-		if op.IfAbsent && errors.Is(op.Err, mapwatch.ErrExists) {
+		onlyUsed := m.uses.held[slot].onlyUsed
+		m.uses.forget(slot)
+		isTaken := op.IfAbsent && errors.Is(op.Err, mapwatch.ErrExists)
+		isDeleted := op.IfPresent && errors.Is(op.Err, mapwatch.ErrNotFound)
+		if isTaken || isDeleted {
 			m.Unsettled.again(op.Key, end)
 			m.Unsettled.add(op.Key, end)
 			continue
@@ -135,7 +140,8 @@ func (m *Map) Written(start, end, wall int64) {
 		m.Backlog.took(slot, op.Key)
 		v := m.Store.VersionAt(slot)
 		fresh := m.keys.is(slot, flagFresh)
-		if fresh && v.Member != m.member && !m.LRU.isBackdated(v.Time) && !(op.Delete && m.Conns.backdatesDeletes()) {
+		isBackdated := onlyUsed || m.LRU.isBackdated(v.Time) || (op.Delete && m.Conns.backdatesDeletes())
+		if fresh && v.Member != m.member && !isBackdated {
 			m.Lags.arrived(v.Time.Wall, wall)
 		}
 		delete(m.cpus.levellings, slot)

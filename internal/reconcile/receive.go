@@ -62,11 +62,13 @@ type receipt struct {
 	older     *Content
 	unsettled *unsettledKey // the key's pending lookup, or nil
 	arrival   arrival       // what Conns has decided
+	held      heldElement   // See listUses.replacing.
 }
 
 // compareWithStore notes in r how the received entry e differs from cur, the entry in slot.
 func (m *Map) compareWithStore(r *receipt, slot crdt.Slot, cur, e *crdt.Entry, now int64) {
 	r.arrival = m.Conns.replacing(slot, cur, e, now)
+	r.held = m.uses.replacing(slot, cur, e)
 	r.waiting = m.keys.waits(slot)
 	r.same = m.Values.holds(contentOf(*cur), contentOf(*e))
 	r.isNew = !e.Deleted && cur.Deleted
@@ -127,6 +129,7 @@ func (m *Map) queueReceived(r *receipt, slot crdt.Slot, e *crdt.Entry, v verdict
 	if !r.waiting {
 		m.keys.wait(slot, r.prior)
 	}
+	m.uses.waiting(slot, r.held)
 	// A lapsed entry was left out of the kernel map because its connection was over. Unsetting
 	// flagEvicted clears that state, so it is read first.
 	lapsed := m.Conns.isLapsed(slot)

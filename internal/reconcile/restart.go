@@ -11,6 +11,7 @@ import (
 type restored struct {
 	store  *crdt.Store
 	values *Values
+	uses   *listUses
 	member string // this member's ID
 
 	same   bool      // See Opening.Proved. Otherwise the age of the kernel map's contents is unknown.
@@ -28,6 +29,8 @@ type restored struct {
 	otherPolicies             bool // One of the two is set because of Opening.Was.
 
 	behind *Behind // nil unless the disk had stalled, so that the saved state lacks recent changes
+	// watched is the wall time until which an agent watched the kernel map, or 0 if that is unknown.
+	watched int64
 
 	began int64 // boot time: when this run began, see ExpectReplay
 	// written has, for each key whose records are replayed, the contents that the earlier run may have left in the kernel map.
@@ -56,7 +59,9 @@ func (r *restored) hasOlder(slot crdt.Slot, kernel Content) bool {
 		return true
 	}
 	s := r.keys.at(slot)
-	holds := func(older Content) bool { return r.values.holds(kernel, older) || r.holdsMoved(kernel, older) }
+	holds := func(older Content) bool {
+		return r.values.holds(kernel, older) || r.holdsMoved(kernel, older) || r.uses.isUse(older, kernel)
+	}
 	return s.Waiting || slices.ContainsFunc(s.Older, holds) || r.hasMoved(slot, kernel)
 }
 
@@ -87,11 +92,12 @@ func (r *restored) holdsMoved(kernel, c Content) bool {
 
 // restore prepares the first scan of a Map whose Past has entries.
 func (m *Map) restore(past *Past, how Opening) {
-	r := &restored{store: m.Store, values: &m.Values, member: m.member, same: how.Proved, moved: how.Moved}
+	r := &restored{store: m.Store, values: &m.Values, uses: &m.uses, member: m.member, same: how.Proved, moved: how.Moved}
 	m.restored = r
 	if r.same {
 		r.keys = past.standings
 		r.behind = past.Behind
+		r.watched = max(m.Store.Progress().Seen(m.member), m.Store.Progress().Has(m.member))
 		r.overrule(how.Was, m.Policies())
 	}
 	if r.isBehind() && r.behind.TookOver {
@@ -190,6 +196,7 @@ func (m *Map) mergeUnwritten(e crdt.Entry) (slot crdt.Slot, won bool, err error)
 func (m *Map) Imported() {
 	m.Conns.importEnding()
 	m.restored = nil
+	m.Loader.imported()
 	m.LRU.imported()
 	m.Conns.imported()
 	m.FirstRead.earlier = nil

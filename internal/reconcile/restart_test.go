@@ -23,7 +23,7 @@ func (m *Map) reopened(options Options, how Opening) *Map {
 func (m *Map) restarted(t *testing.T, e crdt.Entry, s Standing) *Map {
 	t.Helper()
 	past := Past{Store: m.Store, Complete: true}
-	if _, err := past.Add(e, s); err != nil {
+	if _, err := past.Add(e, s, NoteNone); err != nil {
 		t.Fatal(err)
 	}
 	return Open(hashShape, m.options, m.member, m.Stamps.clock, maphash.MakeSeed(), past, Opening{Proved: true})

@@ -104,8 +104,8 @@ func (m *Map) Scanned(s *Scan, keys, values []byte, n int, importing bool, at, n
 		}
 		if importing && known && !m.restored.stayed() {
 			m.FirstRead.compareConverted(slot, kernel)
+			m.Loader.found(slot, kernel, now)
 			m.FirstRead.saw(slot, kernel)
-			m.Loader.found(slot, kernel)
 		}
 		if importing && !known && m.restored.stayed() {
 			m.FirstRead.sawUnknown(key, kernel)

@@ -171,6 +171,7 @@ func (s *Scan) ignoresTimes(m *Map, slot crdt.Slot, kernel Content) bool {
 func (m *Map) freeing(slot crdt.Slot) {
 	m.FirstRead.judge(slot)
 	m.Loader.forget(slot)
+	m.uses.forget(slot)
 	if r := &m.Rechecks; r.touched.has(slot) || r.listing.has(slot) {
 		e, _ := m.Store.At(slot)
 		r.touchKey(e.Key)

@@ -67,6 +67,12 @@ func (s *Stamps) ofChange(c Content, wall int64, after crdt.Timestamp) crdt.Vers
 	return s.version(wall, after)
 }
 
+// ofUnseen returns the version of a change that was made at an unknown time after the wall time since.
+// It is the earliest one, so it loses to each write that an agent has seen in that time.
+func (s *Stamps) ofUnseen(since int64) crdt.Version {
+	return crdt.Version{Time: crdt.Timestamp{Wall: max(since, s.progress.Floor()) + 1}, Member: s.member}
+}
+
 // madeAt returns the wall time at which an entry got its version. The version of an element from before the agent ran may have no
 // wall time. madeAt then returns when the agent that found the element began to watch its kernel map.
 func madeAt(v crdt.Version) int64 {

@@ -42,8 +42,6 @@ type unsettledKey struct {
 	rewrite      bool      // write the entry even if the kernel map has it, to save it from eviction
 	scanned      *scanRead // what a scan has read at the key; nil once a record or a write has followed
 	// undated limits the version that a difference between the element and the saved entry may get.
-	// It is set only if the saved state already lacked recent changes of the kernel map when the
-	// agent stopped.
 	undated *undated
 	scan    scanResult
 	older   *Content // what the kernel may still hold although it is older than the entry; nil: nothing
@@ -160,6 +158,7 @@ type Unsettled struct {
 	conns    *Conns
 	keys     map[string]*unsettledKey
 	parked   int // how many of the keys only have a delete queued in LastLookups, and no lookup scheduled here
+	undated  int // how many of the keys have unsettledKey.undated
 	touches  touchTimes
 	since    int64       // boot time: since when any key has been unsettled, without a break
 	lookups  lookupQueue // keys to look up
@@ -177,6 +176,10 @@ type Unsettled struct {
 // check that the element is unused (see LastLookups). A busy map always has some of those, and
 // nothing needs to wait for them.
 func (s *Unsettled) Len() int { return len(s.keys) - s.parked }
+
+// MayBackdate reports whether a change may still get a version from before this run. This member must
+// not announce a later watermark meanwhile, or other members could take a new key for deleted.
+func (s *Unsettled) MayBackdate() bool { return s.undated > 0 }
 
 // HidesChanges reports whether an unsettled key may have a change that other members do not know.
 // An element that only waits for its delete has no such change, and can wait for many seconds.
@@ -219,11 +222,15 @@ func (s *Unsettled) clear() {
 	s.lookups = nil
 	s.lookedUp = nil
 	s.parked = 0
+	s.undated = 0
 }
 
 // remove forgets one unsettled key, which then counts as settled.
 func (s *Unsettled) remove(key string, u *unsettledKey) {
 	s.unpark(u, s.since)
+	if u.undated != nil {
+		s.undated--
+	}
 	delete(s.keys, key)
 	s.touches.count(u.touched, -1)
 }

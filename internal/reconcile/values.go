@@ -59,6 +59,8 @@ type Values struct {
 	// appends the local fields of the element that the agent inserts for an entry's value. All three
 	// are nil if the values have no fields.
 	AppendLocal, AppendCounts, AppendInserted func(dst, value []byte) []byte
+	// WithTimes returns a copy of a value with the time fields of another one. It is nil without fields.
+	WithTimes func(value, times []byte) []byte
 	// HasLocalBits says that a program stores relevant bits again whenever it changes local ones.
 	HasLocalBits bool
 	// HasInitial says that some local bytes start with the writer's, see initial.go.
@@ -143,6 +145,15 @@ func (v *Values) hash(fields func(dst, value []byte) []byte, value []byte) finge
 // or nil for all bytes.
 func (v *Values) counted() func(dst, value []byte) []byte {
 	if v.steady != nil && v.refreshed {
+		return v.steady
+	}
+	return v.normal
+}
+
+// withoutTimes returns the function that reduces a value to its relevant bytes without its times, or nil
+// for all bytes.
+func (v *Values) withoutTimes() func(dst, value []byte) []byte {
+	if v.steady != nil {
 		return v.steady
 	}
 	return v.normal

@@ -28,6 +28,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/state/fakefs"
+	"github.com/mapgossip/mapgossip/test/nodetest"
 	"github.com/mapgossip/mapgossip/test/simnet"
 )
 
@@ -260,6 +261,7 @@ func (c *autoscaler) start(h *slot) error {
 	config.StateFS = h.disk.Mount()
 	config.SyncInterval, config.ScanInterval = c.sync, c.scan
 	config.TombstoneMinAge, config.ForgetAfter = c.minAge, c.forget
+	nodetest.Forgets(&config)
 	config.Random = c.random(h.name, len(c.agents))
 	config.Logger = c.log.With("on", h.name)
 	if a.node, err = node.New(config); err != nil {

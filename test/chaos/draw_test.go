@@ -54,6 +54,7 @@ func drawFaults(seed uint64, sizes []int) *chaosDraw {
 	d.minAge, d.forget = node.DefaultTombstoneMinAge, node.DefaultForgetAfter
 	if d.Float64() < 0.5 {
 		d.minAge, d.forget = 25*time.Second, []time.Duration{60, 120, 300}[d.IntN(3)]*time.Second
+		d.lasts = d.seed%3 == 0
 	}
 	d.disks = d.Float64() < 0.6
 	d.link = simnet.Link{Delay: d.upTo(2 * time.Millisecond), Jitter: d.upTo(5 * time.Millisecond)}

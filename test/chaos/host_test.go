@@ -19,6 +19,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/test/nodetest"
 	"github.com/mapgossip/mapgossip/test/simnet"
 )
 
@@ -400,6 +401,9 @@ func (h *chaosHost) start(s *chaosStory, net *simnet.Network, log *slog.Logger) 
 	c.Kernel, c.Transport, c.Now = a.gate, transport, h.clock.now
 	c.SyncInterval, c.ScanInterval = s.sync, s.scan
 	c.TombstoneMinAge, c.ForgetAfter = s.minAge, s.forget
+	if s.minAge < node.DefaultTombstoneMinAge && !s.lasts {
+		nodetest.Forgets(&c)
+	}
 	c.Random = s.random(c.Node, h.runs)
 	h.runs++
 	c.Logger = log.With("on", c.Node)

@@ -26,6 +26,7 @@ type chaosStory struct {
 	sync      time.Duration // Config.SyncInterval
 	minAge    time.Duration // Config.TombstoneMinAge
 	forget    time.Duration // Config.ForgetAfter
+	lasts     bool          // lists remember their deletes, although minAge is short enough to collect them
 	link      simnet.Link   // when no step says otherwise
 	capture   []mapwatch.Mode
 	absent    []int     // members that no step of the beginning starts
@@ -168,6 +169,9 @@ func (s chaosStory) String() string {
 		fmt.Fprintf(&b, " %d", i)
 	}
 	fmt.Fprintf(&b, "\ndisks %t\nfields %t\ntracks %t\nzones %d\n", s.disks, s.fields, s.tracks, s.zones)
+	if s.lasts {
+		b.WriteString("lasts true\n")
+	}
 	if s.nat != "" {
 		fmt.Fprintf(&b, "nat %s\ncounts %t\nstandby %t\n", s.nat, s.counts, s.standby)
 	}
@@ -224,8 +228,8 @@ func (s *chaosStory) parseHead(name string, words []string) (err error) {
 	fields := map[string][]any{
 		"seed": {&s.seed}, "members": {&s.members}, "keys": {&s.keys}, "room": {&s.room},
 		"scan": {&s.scan}, "sync": {&s.sync}, "minAge": {&s.minAge}, "forget": {&s.forget}, "disks": {&s.disks}, "fields": {&s.fields}, "tracks": {&s.tracks}, "zones": {&s.zones}, "nat": {&s.nat}, "counts": {&s.counts}, "standby": {&s.standby}, "list": {&s.list}, "timerOnly": {&s.timerOnly},
-		"returns": {&s.returns},
-		"pool":    {&s.pool.kind}, "seeds": {&s.pool.seeds}, "lag": {&s.pool.lag}, "strangers": {&s.pool.strangers},
+		"returns": {&s.returns}, "lasts": {&s.lasts},
+		"pool": {&s.pool.kind}, "seeds": {&s.pool.seeds}, "lag": {&s.pool.lag}, "strangers": {&s.pool.strangers},
 		"twin": {&s.twin.kind, &s.twin.oldest, &s.twin.ending},
 		"link": {&s.link.Delay, &s.link.Jitter, &s.link.Loss, &s.link.Duplicate, &s.link.Reorder, &s.link.Hold},
 	}

@@ -65,7 +65,7 @@ func churn(t *testing.T, pinned bool) {
 			}
 		})
 	}
-	c := newCluster(t, 8, 16, churnEntries, args)
+	c := newCluster(t, 8, 16, churnEntries, args, forgetting)
 	t.Cleanup(shared.HealAll)
 	run := &churnRun{cluster: c, pinned: pinned, stayed: make(map[string]stayedValue)}
 	if shape.trace {

@@ -23,7 +23,7 @@ type agentKill struct {
 }
 
 // explains reports whether the kill may have left a key with a value that is no host's last write,
-// by the exception in docs/reference/restarts.md. writes has the latest writes of each host to the
+// by the exception in docs/reference/state.md. writes has the latest writes of each host to the
 // key, oldest first.
 //
 // The value must be a write of the killed agent's host, which made all its later writes just before

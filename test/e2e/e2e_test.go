@@ -250,9 +250,13 @@ type cluster struct {
 // another test do not join it.
 func clusterName(t *testing.T) string { return strings.ReplaceAll(t.Name(), "/", "-") }
 
-// newCluster makes a map of that shape on each host and starts an agent there.
+// forgetting is a map option with which a member collects all old tombstones. The others follow it.
+const forgetting = "expire=24h"
+
+// newCluster makes a map of that shape on each host and starts an agent there. The last host gets the
+// map options.
 // The XDP program, if a test uses it, finds the map by its pin.
-func newCluster(t *testing.T, keyBytes, valueBytes, entries int, args string) *cluster {
+func newCluster(t *testing.T, keyBytes, valueBytes, entries int, args string, options ...string) *cluster {
 	t.Helper()
 	c := &cluster{t: t, pin: "/sys/fs/bpf/flows"}
 	create := make(map[*lab.Host]string)
@@ -279,7 +283,11 @@ func newCluster(t *testing.T, keyBytes, valueBytes, entries int, args string) *c
 		if i > 0 {
 			join = " --join " + shared.hosts[0].Name()
 		}
-		c.args[i] = "--map " + c.pin + " --cluster " + clusterName(t) + join + " " + args
+		target := c.pin
+		if i == len(shared.hosts)-1 {
+			target = strings.Join(append([]string{c.pin}, options...), ",")
+		}
+		c.args[i] = "--map " + target + " --cluster " + clusterName(t) + join + " " + args
 		c.start(i)
 	}
 	t.Cleanup(func() { // all at once: the agents' own cleanups then find them stopping

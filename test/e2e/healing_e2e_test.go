@@ -28,7 +28,7 @@ func TestHealing(t *testing.T) {
 	disk(t, shared.hosts[alpha], "64m")
 	disk(t, shared.hosts[beta], "64m")
 	disk(t, shared.hosts[gamma], "4m")
-	c := newCluster(t, 8, 8, 8192, "--tombstone-min-age 6s --state-dir "+stateDir)
+	c := newCluster(t, 8, 8, 8192, "--tombstone-min-age 6s --state-dir "+stateDir, forgetting)
 	t.Cleanup(shared.HealAll)
 	for _, trouble := range []struct {
 		what   string
@@ -169,12 +169,10 @@ func removedMember(c *cluster) {
 	c.agents[beta].kill(t)
 	do(t, shared.hosts[alpha], "labmap drain %s 100 50", c.pin)
 	begin = time.Now()
-	for _, i := range []int{alpha, gamma} {
-		poll.Eventually(t, timeLeft(t), "held back by beta", func() error {
-			s := c.agents[i].state(t)
-			return poll.Want(s.HeldBackBy == "beta" && s.Tombstones == 50, fmt.Sprintf("%+v", s))
-		})
-	}
+	poll.Eventually(t, timeLeft(t), "held back by beta", func() error {
+		s := c.agents[gamma].state(t)
+		return poll.Want(s.HeldBackBy == "beta" && s.Tombstones == 50, fmt.Sprintf("%+v", s))
+	})
 	poll.Eventually(t, timeLeft(t), "known to be dead", func() error {
 		states, err := c.agents[alpha].members()
 		return poll.Want(err == nil && states["beta"] == "dead", fmt.Sprint(states, err))

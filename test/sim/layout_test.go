@@ -199,7 +199,7 @@ func TestLayoutBack(t *testing.T) {
 	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
-		a, b := r.StartHost(0), r.StartHost(1)
+		a, b := r.StartForgetfulHost(0), r.StartHost(1)
 		for i := range 10 {
 			a.Write(t, i, i)
 		}

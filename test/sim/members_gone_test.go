@@ -61,6 +61,7 @@ func (p *fleet) grow(hosts int) (started []*fleetHost) {
 	for range hosts {
 		h := &fleetHost{p.PrepareHost(p.made), p}
 		h.Config.Join, h.Config.SyncInterval = []string{"fleet.example"}, 5*time.Second
+		nodetest.Forgets(&h.Config)
 		p.made++
 		h.list(true)
 		h.up()

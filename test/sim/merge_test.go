@@ -24,6 +24,7 @@ func TestMergeKeepsEntries(t *testing.T) {
 			c, kernel, m := r.Prepare(i, mapwatch.Shape{})
 			c.Join = []string{"10.0.0.1:7946", "10.0.0.2:7946"}
 			c.TombstoneMinAge, c.ForgetAfter = 5*time.Second, time.Hour
+			nodetest.Forgets(&c)
 			return r.Start(c, kernel, m)
 		}
 		for i := range 3 {

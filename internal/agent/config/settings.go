@@ -265,8 +265,8 @@ and in maps without fields the scans each second for writes through a pointer`,
 			section: "State", name: "tombstone-min-age", value: "DURATION", byDefault: phrase.Duration(node.DefaultTombstoneMinAge), rare: true,
 			duration: &config.TombstoneMinAge, show: func(c *api.Config) { c.TombstoneMinAge = config.TombstoneMinAge.String() },
 			help: `how long a delete is remembered at least; after that, until all members have it
-(default {default}). A map with very many deletes forgets them after 10s.
-Give all members the same.`,
+(default {default}). A list keeps its newest deletes indefinitely. A map with
+very many deletes forgets the others after 10s. Give all members the same.`,
 			example: `#tombstone-min-age: {default}`,
 		},
 		{

@@ -384,6 +384,17 @@ func (p *Part) Steady(dst, b []byte, h *Host) []byte {
 	return dst
 }
 
+// WithTimes returns a copy of b with the Time fields of other. Both are in shared form, and have the same Steady bytes.
+func (p *Part) WithTimes(b, other []byte) []byte {
+	b = slices.Clone(b)
+	for i := range p.fields {
+		if f := &p.fields[i]; f.kind == Time && f.applies(b) {
+			copy(b[f.slot:][:timeBytes], other[f.slot:])
+		}
+	}
+	return b
+}
+
 // MissingInterface is the error for a name that no interface of this host has.
 type MissingInterface struct {
 	Name string

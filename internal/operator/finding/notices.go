@@ -31,11 +31,11 @@ func FirstRead(mapName string, r status.FirstRead) status.Finding {
 	}
 	if len(lost) > 0 {
 		effects = append(effects, "the cluster's entries "+strings.Join(lost, " and ")+" of this host's values")
-		remedies = append(remedies, "the cluster wins over what a loader writes at its start, so write settings after /fitz?map="+mapName+" answers 200, or use 'mapgossip put'")
+		remedies = append(remedies, "a loader can change at its start only what it alone has written, so write settings after /fitz?map="+mapName+" answers 200, or use 'mapgossip put'")
 	}
 	if r.Added > 0 {
 		effects = append(effects, "this host added "+phrase.Count(r.Added, "key")+" to the running cluster")
-		remedies = append(remedies, "an old image or file can bring back keys that the cluster deleted long ago, so check the added keys, and empty the map before a host joins")
+		remedies = append(remedies, "an old image or file can add keys that the cluster has never had or has forgotten, so check the added keys, and empty the map before a host joins")
 	}
 	if r.Restored > 0 {
 		effects = append(effects, "the agent restored "+phrase.Count(r.Restored, "key")+" that this host's loader wrote last time, but was not seen to write now")

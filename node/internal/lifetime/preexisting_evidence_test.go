@@ -19,7 +19,7 @@ import (
 func TestFoundBesideUnsharedMap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
-		a, b := r.PrepareHost(0), r.PrepareHost(1)
+		b, a := r.PrepareHost(0), r.PrepareHost(1) // Without evidence, the greater name wins.
 		extra := b.Kernel.AddMap(mapwatch.Shape{Target: nodetest.ReversePin, KeyBytes: 8, ValueBytes: 8})
 		b.Config.Maps = append(b.Config.Maps, node.MapConfig{Name: "extra", Target: nodetest.ReversePin})
 		a.Write(t, 1, 1)

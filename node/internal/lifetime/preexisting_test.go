@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/state/fakefs"
 	"github.com/mapgossip/mapgossip/test/need"
@@ -149,7 +150,7 @@ func TestStartOrder(t *testing.T) {
 		"content over zeros":           {node.MapOptions{}, "array", func(uint64) user { return user{} }, login, false},
 		"content over an ID":           {timed, "", func(uint64) user { return user{id: 7} }, login, false},
 		"content over a stamped blank": {node.MapOptions{}, "", stamped, login, false},
-		"a flag beside other bytes":    {node.MapOptions{}, "", func(uint64) user { return user{state: 0x100} }, func(uint64) user { return user{state: 0x102} }, false},
+		"a flag beside other bytes":    {timed, "", func(uint64) user { return user{state: 0x100} }, func(uint64) user { return user{state: 0x102} }, false},
 		"a later time":                 {timed, "", func(now uint64) user { return stamped(now - uint64(time.Hour)) }, idle, false},
 		"packets over a later stamp":   {timed, "", stamped, idle, true},
 		"packets without fields":       {node.MapOptions{}, "array", stamped, idle, true},
@@ -166,6 +167,9 @@ func TestStartOrder(t *testing.T) {
 						shape.Type = mapwatch.TypeArray
 					}
 					hosts := loadedHosts(r, 3, shape, test.options)
+					for _, h := range hosts {
+						h.Map.SetUses(nodetest.UseOf(0, code.StoresOther))
+					}
 					active := hosts[2]
 					for key := 1; key <= 2; key++ {
 						hosts[0].put(t, key, test.standby(hosts[0].uptime()))
@@ -216,14 +220,14 @@ func TestStartWithoutEvidence(t *testing.T) {
 			hosts[1-first].begin(r)
 			nodetest.Pass(15 * time.Second)
 			r.Converge(t, 0)
-			lines := hosts[1].lines("level=WARN")
-			// A host that starts first has ended its first read when it meets the other one.
-			want := []string{"replaced=3", "overwritten=3 without_evidence=3"}[first]
-			if hosts[1].stateOf(0) != 1 || len(lines) != 1 || !strings.Contains(lines[0], want) || len(hosts[0].lines("this host's values")) > 0 {
-				t.Errorf("n%d first: state %d, log %q", first, hosts[1].stateOf(0), lines)
+			founder, joiner := hosts[first], hosts[1-first]
+			lines := joiner.lines("level=WARN")
+			isReported := len(lines) == 1 && strings.Contains(lines[0], "replaced=3")
+			if int(joiner.stateOf(0)) != 1+first || !isReported || len(founder.lines("this host's values")) > 0 {
+				t.Errorf("n%d first: state %d, log %q", first, joiner.stateOf(0), lines)
 			}
-			hosts[1].put(t, 0, user{state: 2})
-			if nodetest.Pass(time.Second); hosts[0].stateOf(0) != 2 {
+			joiner.put(t, 0, user{state: 3})
+			if nodetest.Pass(time.Second); founder.stateOf(0) != 3 {
 				t.Error("the remedy does not work")
 			}
 		})

@@ -81,8 +81,10 @@ var allowlist = &program{
 	},
 }
 
-// forgetful is an allowlist whose agents keep a tombstone for seconds instead of an hour.
-var forgetful = &program{mapName: "allowed", fill: allowlist.fill, visit: allowlist.visit, settings: "tombstone-min-age: 5s\n"}
+// forgetful is an allowlist whose agents take a tombstone for old after seconds instead of an hour.
+var forgetful = &program{mapName: "allowed", fill: allowlist.fill, visit: allowlist.visit, settings: "tombstone-min-age: " + forgetfulAge.String() + "\n"}
+
+const forgetfulAge = 5 * time.Second
 
 // expiring is an allowlist whose entries expire, though not during a test.
 var expiring = &program{mapName: "allowed", fill: allowlist.fill, visit: allowlist.visit, options: "expire: 1h"}

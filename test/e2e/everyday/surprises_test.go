@@ -15,17 +15,17 @@ import (
 
 // In the operations of this file, the agent could undo a write. It must not, or must say so.
 
-// overnight reboots a host after the tombstones of its absence are gone. Its loader writes a key
+// overnight reboots a host after the tombstones of its absence are old. Its loader writes a key
 // that the cluster has never had.
 func overnight(c *cluster, h *host) {
 	h.Agent.Stop(c.t)
-	c.deleteAndForget(c.oldClient(), h)
+	c.deleteLongAgo(c.oldClient(), h)
 	h.boot()
 	c.traffic(h)
 }
 
-// dropMap takes a map out of a host's configuration, and puts it back after the others have
-// forgotten a delete.
+// dropMap takes a map out of a host's configuration, and puts it back long after the others have
+// made a delete.
 func dropMap(c *cluster, h *host) {
 	c.waitEqual("before the operation")
 	h.omitted = forgetful
@@ -37,7 +37,7 @@ func dropMap(c *cluster, h *host) {
 		}
 		return poll.Want(code == http.StatusNotFound, "the agent still has it")
 	})
-	c.deleteAndForget(c.oldClient(), h)
+	c.deleteLongAgo(c.oldClient(), h)
 	h.omitted = nil
 	h.reload()
 }
@@ -84,7 +84,7 @@ func changedDefault(c *cluster, _ *host) {
 // oldImage adds a host whose loader still has a default that the cluster has deleted and forgotten.
 // No agent can tell that key from the loader's new one, so the host must report both.
 func oldImage(c *cluster, _ *host) {
-	c.deleteAndForget(regular)
+	c.deleteLongAgo(regular)
 	c.add("d")
 	c.hosts[3].wantFirstRead(forgetful, firstRead{Added: 2})
 	c.hosts[3].wantStatus(`allowed.*added 2 keys`)
@@ -111,24 +111,21 @@ func missedRollout(c *cluster, missed *host) {
 	}
 }
 
-// deleteAndForget deletes a client of the program forgetful, and waits until all hosts but the
-// absent ones have collected its tombstone.
-func (c *cluster) deleteAndForget(client uint32, absent ...*host) {
+// deleteLongAgo deletes a client of the program forgetful, and waits until all hosts but the
+// absent ones have a tombstone that is older than tombstone-min-age.
+func (c *cluster) deleteLongAgo(client uint32, absent ...*host) {
 	c.hosts[0].Run("delete", forgetful.mapName, fmt.Sprint(client))
 	delete(c.want[forgetful], client)
 	for _, h := range c.hosts {
 		if slices.Contains(absent, h) {
 			continue
 		}
-		poll.Eventually(c.t, agenttest.Patience, h.Name+" collects the tombstone", func() error {
+		poll.Eventually(c.t, agenttest.Patience, h.Name+" deletes the element", func() error {
 			_, found := h.Elements(h.loaded.Maps[forgetful.mapName])[client]
-			var m struct{ Tombstones int }
-			if err := h.Agent.Get("/v1/maps/"+forgetful.mapName, &m); err != nil {
-				return err
-			}
-			return poll.Want(!found && m.Tombstones == 0, "it has the element or a tombstone")
+			return poll.Want(!found, "it has the element")
 		})
 	}
+	time.Sleep(forgetfulAge)
 }
 
 // reload makes the agent read the host's present configuration.

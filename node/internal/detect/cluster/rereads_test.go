@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/nodetest"
@@ -193,6 +194,7 @@ func TestNoRereadsOfFillsAndRefreshes(t *testing.T) {
 		_, a, b := firewalls(t, mapwatch.ModeFexit, mapwatch.Shape{MaxEntries: 2 * keys}, func(c *node.Config) {
 			c.Maps[0].Fields, c.Maps[0].Refresh = "value[0:4]: local", 4*time.Second
 		})
+		a.Map.SetUses(nodetest.UseOf(0, code.Inserts))
 		for key := range keys {
 			a.Write(t, key, synSent)
 		}

@@ -6,6 +6,10 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
+// Nobody has seen when a program made a change that the first scan finds. In a list, such a change
+// ranks from the start of the downtime, so it loses to each write that another agent has seen since.
+// Where times, owners or expiry make an old version delete an element, it gets the present time.
+//
 // A saved state is behind if the agent went on while its disk stalled. The saved versions are true, but
 // a difference between the kernel map and a saved entry is undated: a program may have made it, or the
 // agent may have written an entry that never reached the disk. So the difference gets a version that
@@ -24,8 +28,8 @@ type Behind struct {
 	TookOver bool        // TookOver means that the state was saved before a takeover ended. A missing element is then not a delete.
 }
 
-// undated is a difference of unknown age between the kernel map and a saved state that lacks recent
-// changes. It has the element's content, and the latest version that the difference may get.
+// undated is a difference of unknown age between the kernel map and the saved state. It has the
+// element's content, and the latest version that the difference may get.
 type undated struct {
 	content fingerprint
 	version crdt.Version
@@ -49,20 +53,34 @@ func (b *Behind) WouldExpire(e crdt.Entry, expire time.Duration) bool {
 	return b != nil && !e.Deleted && expire > 0 && ageOf(e.Version, b.Now) >= expire
 }
 
-// noteUndated handles a difference between the kernel map and a saved state that lacks recent
-// changes, until the first scan is over. The age of the difference is unknown, so noteUndated sets
-// the latest version that it may get. That cannot wait for the lookup that confirms the difference,
-// because other members can replace the saved entry meanwhile.
+// noteUndated handles a difference between the kernel map and the saved state, until the first scan
+// is over. It sets the latest version that the difference may get. That cannot wait for the lookup
+// that confirms the difference, because other members can replace the saved entry meanwhile.
 func (m *Map) noteUndated(key []byte, u *unsettledKey, kernel Content) {
-	if !m.restored.isBehind() || u.undated != nil {
+	if !m.restored.stayed() || u.undated != nil {
 		return
 	}
-	saved, known := m.Store.Get(key)
-	if !known {
+	slot, known := m.Store.Find(key)
+	showsUse := m.Values.steady != nil || m.options.Refresh > 0
+	var v crdt.Version
+	switch {
+	case m.restored.isBehind() && known:
+		v = m.versionIfBehind(m.Store.VersionAt(slot), kernel)
+	case m.restored.isBehind(), m.restored.watched == 0, showsUse, !m.options.keepsDeletes():
 		return
+	case known && m.keys.hadEntry(slot):
+		v = m.Stamps.ofUnseen(max(m.restored.watched, madeAt(m.Store.VersionAt(slot))))
+	default:
+		v = m.Stamps.ofUnseen(m.restored.watched)
 	}
+	u.undated = &undated{m.Values.fingerprint(kernel), v}
+	m.Unsettled.undated++
+}
+
+// versionIfBehind returns the version of an element that differs from a saved entry that may be outdated.
+func (m *Map) versionIfBehind(saved crdt.Version, kernel Content) crdt.Version {
 	b := m.restored.behind
-	t := crdt.Timestamp{Wall: max(b.completeUntil(m.member)+1, madeAt(saved.Version))}
+	t := crdt.Timestamp{Wall: max(b.completeUntil(m.member)+1, madeAt(saved))}
 	if m.options.Refresh > 0 && kernel.Present {
 		// Give the change the time of the element's last packet, so that an element in use does not
 		// expire early. Subtract Options.Refresh, so that an element that was merely replicated
@@ -71,15 +89,14 @@ func (m *Map) noteUndated(key []byte, u *unsettledKey, kernel Content) {
 			t.Wall = max(t.Wall, packet)
 		}
 	}
-	if t.Compare(saved.Version.Time) <= 0 {
-		t = saved.Version.Time.Next()
+	if t.Compare(saved.Time) <= 0 {
+		t = saved.Time.Next()
 	}
-	u.undated = &undated{m.Values.fingerprint(kernel), crdt.Version{Time: t, Member: m.member}}
+	return crdt.Version{Time: t, Member: m.member}
 }
 
 // backdate returns the version of the change that a lookup has read. That is v, unless the change
-// has an unknown age because the saved state lacked recent changes: it then gets the earlier
-// version that noteUndated has set.
+// has an unknown age: it then gets the earlier version that noteUndated has set.
 func (m *Map) backdate(key []byte, u *unsettledKey, v crdt.Version) crdt.Version {
 	// Call noteUndated here, too: a record from before this run can cause a lookup before the first
 	// scan has read the key.
