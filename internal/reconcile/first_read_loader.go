@@ -85,9 +85,10 @@ func (l *LoaderKeys) begin(past *Past, how Opening) {
 	if !l.starting {
 		return
 	}
+	reports := l.reports()
 	for slot, note := range l.notes {
 		l.stale.put(crdt.Slot(slot), note != NoteNone)
-		l.omitted.put(crdt.Slot(slot), note >= NoteWritten)
+		l.omitted.put(crdt.Slot(slot), note >= NoteWritten && reports)
 	}
 }
 
@@ -145,9 +146,6 @@ func (l *LoaderKeys) EndStart() {
 // most limit of them. A key that is deleted, or that an operator writes on this host, stops counting.
 // The keys are valid until the next event.
 func (l *LoaderKeys) Omitted(limit int) (n int, keys [][]byte) {
-	if !l.reports() {
-		return 0, nil
-	}
 	for slot := range l.omitted.all() {
 		if len(keys) == limit {
 			break

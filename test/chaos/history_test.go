@@ -117,7 +117,9 @@ func (y *chaosHistory) of(e crdt.Entry) (*chaosWrite, error) {
 		if w.deleted && w.seen && w.version == e.Version {
 			return w, nil
 		}
-		if w.deleted && chaosID(w.host) == e.Version.Member && w.least <= e.Version.Time.Wall {
+		// A delete whose record died with its agent ranks from the start of the downtime.
+		isTooEarly := w.counts && e.Version.Time.Wall < w.least
+		if w.deleted && chaosID(w.host) == e.Version.Member && !isTooEarly {
 			found = w
 		}
 	}
