@@ -188,7 +188,7 @@ func (c *conversion) carry(r *rewriting) error {
 		c.addCountedElements()
 	}
 	c.carryProgress(r)
-	to.entries.Complete = from.entries.Complete || !from.Released
+	to.entries.Complete = from.entries.Complete || !from.Released || from.WasFilled
 	to.entries.LoaderSeen = from.entries.LoaderSeen
 	to.Unstamped = from.Unstamped
 	to.refills = !proves
