@@ -212,15 +212,18 @@ func (l *LoaderKeys) hasChangedMind(slot crdt.Slot, e *crdt.Entry, kernel Conten
 	return wasCurrent && m.Values.timeless(kernel) != m.Values.timeless(contentOf(*e))
 }
 
-// publish makes the loader's element the successor of the entry e. Its version loses to each write
-// that may not have arrived yet.
+// publish makes the loader's element the successor of the entry e. A changed value loses to each write
+// that may not have arrived yet. An added key must be later than this member's watermark, or members that
+// have forgotten its tombstone would take it for deleted.
 func (l *LoaderKeys) publish(slot crdt.Slot, e crdt.Entry, kernel Content, now int64) {
 	m := l.m
+	since := m.Store.Progress().Complete(m.member)
 	if e.Deleted {
+		since = m.lastWatched()
 		m.FirstRead.countAdded(e)
 	}
 	m.Numbers.keepNames(slot, kernel)
-	version := m.Stamps.ofUnseen(max(m.Store.Progress().Complete(m.member), madeAt(e.Version)))
+	version := m.Stamps.ofUnseen(max(since, madeAt(e.Version)))
 	if _, won, _ := m.mergeLocal(crdt.Entry{Key: e.Key, Value: kernel.Value, Version: version}, now); won { // The sizes fit.
 		m.Counters.Local++
 		m.changed(slot, "")

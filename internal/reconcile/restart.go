@@ -97,7 +97,7 @@ func (m *Map) restore(past *Past, how Opening) {
 	if r.same {
 		r.keys = past.standings
 		r.behind = past.Behind
-		r.watched = max(m.Store.Progress().Seen(m.member), m.Store.Progress().Has(m.member))
+		r.watched = m.lastWatched()
 		r.overrule(how.Was, m.Policies())
 	}
 	if r.isBehind() && r.behind.TookOver {
@@ -115,6 +115,13 @@ func (m *Map) restore(past *Past, how Opening) {
 			m.assumeUnwritten(slot, &e)
 		}
 	}
+}
+
+// lastWatched returns the wall time at which this member last took part in the map. It has announced no
+// later watermark.
+func (m *Map) lastWatched() int64 {
+	p := m.Store.Progress()
+	return max(p.Seen(m.member), p.Has(m.member))
 }
 
 // overrule makes the entries win over the differences that the earlier policies did not replicate.

@@ -73,9 +73,10 @@ type chaosHost struct {
 
 	diedStanding bool // see stands
 
-	dropped  time.Time // The configuration has lacked the map since then. It is zero otherwise.
-	mapSince time.Time // A loader or a reload last gave the agent the map then.
-	observed time.Time // The store was last seen then.
+	dropped  time.Time         // The configuration has lacked the map since then. It is zero otherwise.
+	mapSince time.Time         // A loader or a reload last gave the agent the map then.
+	loaded   map[string]string // loaded has what the loader last wrote under each key.
+	observed time.Time         // The store was last seen then.
 
 	held map[string]crdt.Entry   // what the agent's store held when last seen; what the disk has, between agents
 	seen crdt.Digest             // of that store, when last seen

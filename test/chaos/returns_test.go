@@ -81,10 +81,14 @@ func (c *chaosRun) load(h *chaosHost, first, keys, newKeys int, dice *rand.Rand)
 	h.newMap(&c.chaosStory)
 	h.mapSince = time.Now()
 	put := func(key, write []byte) error { return h.m.Write(key, h.fieldValue(write, 0), 0) }
+	if h.loaded == nil {
+		h.loaded = make(map[string]string)
+	}
 	var errs []error
 	for i := first; i < first+keys; i++ {
 		key := number(i)
 		if e, has := h.held[string(key)]; has && !e.Deleted && dice.IntN(2) == 0 {
+			h.loaded[string(key)] = writeOf(e.Value)
 			errs = append(errs, put(key, []byte(writeOf(e.Value))))
 			continue
 		}
@@ -92,6 +96,7 @@ func (c *chaosRun) load(h *chaosHost, first, keys, newKeys int, dice *rand.Rand)
 		if !overruled {
 			delete(c.promises, string(key))
 		}
+		h.loaded[string(key)] = string(c.history.next())
 		errs = append(errs, put(key, c.history.next()))
 		c.history.add(chaosWrite{host: h.index, key: string(key), at: time.Now(), overruled: overruled})
 	}
@@ -105,9 +110,15 @@ func (c *chaosRun) load(h *chaosHost, first, keys, newKeys int, dice *rand.Rand)
 }
 
 // overrules reports whether the host's state or the cluster surely knows a key, so that a loader's
-// value must lose. A tombstone that is old enough may have been collected unobserved.
+// value must lose. A loader may add a key whose tombstone is old, and change a value that it has
+// written itself.
 func (c *chaosRun) overrules(h *chaosHost, key string) bool {
-	if e, has := h.held[key]; has && (!e.Deleted || h.observed.Sub(time.Unix(0, e.Version.Time.Wall)) < c.minAge-fillDuration) {
+	if e, has := h.held[key]; has && !e.Deleted {
+		deleted := c.history.key(key).after(e.Version)
+		gotTombstone := deleted != nil && deleted.Time.Wall < h.observed.Add(fillDuration).UnixNano() // A leaving host goes on receiving.
+		return !gotTombstone && writeOf(e.Value) != h.loaded[key]
+	}
+	if e, has := h.held[key]; has && time.Since(time.Unix(0, e.Version.Time.Wall)) < c.minAge-fillDuration {
 		return true
 	}
 	p, promised := c.promises[key]
