@@ -4,6 +4,7 @@ package everyday
 
 import (
 	"encoding/binary"
+	"time"
 
 	"github.com/cilium/ebpf"
 )
