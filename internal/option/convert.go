@@ -7,3 +7,13 @@ func Converts(o MapOptions) bool { return o.Convert != "off" }
 func (s Set) IsConnectionTable(p *Parsed) bool {
 	return s.ownEvidence(p, func(string) bool { return false }) != ""
 }
+
+// HasConnectionTable reports whether IsConnectionTable is true of any map.
+func (s Set) HasConnectionTable() bool {
+	for i := range s {
+		if s.IsConnectionTable(&s[i]) {
+			return true
+		}
+	}
+	return false
+}

@@ -179,12 +179,13 @@ func (f *Preexisting) outbidsInList(cur, rival crdt.Entry, evidence evidence, r 
 }
 
 // joinsList reports whether cur is an element with which this host has joined a list that the rival's
-// agent was already replicating. If BPF programs may write the replicated bytes, the elements may be connections.
+// agent was already replicating. The elements may belong to connections if BPF programs may write the
+// replicated bytes, or if this host has tables of connections, which may need a list of logins.
 func (f *Preexisting) joinsList(cur, rival crdt.Entry) bool {
 	startedLater := madeAt(cur.Version)-madeAt(rival.Version) > observation
 	m := f.m
 	storesOnlyInFields := m.Access == AccessStores && !m.options.Static
-	return startedLater && m.options.isList() && (m.Access == AccessReads || storesOnlyInFields)
+	return startedLater && m.options.isList() && !m.NearConnections && (m.Access == AccessReads || storesOnlyInFields)
 }
 
 // winsByRole chooses between the pre-existing elements of an active host and its standby. wins says

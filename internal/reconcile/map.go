@@ -34,6 +34,8 @@ type Map struct {
 	// FullCopies is how many copies each key has once its entry is written. It is 0 with Options.Apart.
 	FullCopies int
 	Access     Access // Access may be set at any time.
+	// NearConnections means that this host also replicates a table of connections.
+	NearConnections bool
 
 	restored *restored // what the Past says about the kernel map; nil once the first scan is over
 	member   string
