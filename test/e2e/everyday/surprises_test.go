@@ -82,13 +82,14 @@ func changedDefault(c *cluster, _ *host) {
 	}
 }
 
-// oldImage adds a host whose loader still has a default that the cluster has deleted and forgotten.
-// No agent can tell that key from the loader's new one, so the host must report both.
+// oldImage adds a host whose loader has a new key, and still has a default that the cluster deleted
+// long ago. The default stays deleted, and the host reports both keys.
 func oldImage(c *cluster, _ *host) {
 	c.deleteLongAgo(regular)
 	c.add("d")
-	c.hosts[3].wantFirstRead(forgetful, firstRead{Added: 2})
-	c.hosts[3].wantStatus(`allowed.*added 2 keys`)
+	delete(c.want[forgetful], regular) // The loader of d has written it.
+	c.hosts[3].wantFirstRead(forgetful, firstRead{Deleted: 1, Added: 1})
+	c.hosts[3].wantStatus(`allowed.*deleted 1 `)
 }
 
 // missedRollout raises expire on all hosts but one, which the others must name until it follows.
