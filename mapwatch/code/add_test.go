@@ -17,7 +17,7 @@ func TestReadEnds(t *testing.T) {
 		program[i] = Instruction{Op: uint8(asm.Mov.Op(asm.ImmSource)), Dst: 7}
 	}
 	var r Reader
-	if r.Read(ctx, Program{Instructions: program}) {
+	if r.Read(ctx, Program{Instructions: program}) == nil {
 		t.Error("it read on")
 	}
 }

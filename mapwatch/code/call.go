@@ -41,6 +41,9 @@ func length(size operand, likely int) (bytes int, known bool) {
 // call follows a call of a function of the kernel.
 func (r *Reader) call(s *state, ins Instruction) {
 	name, _, _ := strings.Cut(r.Call(ins.Imm), ".") // of several copies
+	if name == "arch_bpf_timed_may_goto" {          // The kernel inserts this call into loops, and it keeps all registers.
+		return
+	}
 	has := func(parts ...string) bool {
 		return slices.ContainsFunc(parts, func(part string) bool { return strings.Contains(name, part) })
 	}
@@ -48,7 +51,7 @@ func (r *Reader) call(s *state, ins Instruction) {
 	for i := range a {
 		a[i] = s.operand(uint8(i))
 	}
-	result := operand{unknown, r.sets.mix()}
+	result := operand{value: unknown, from: r.sets.mix()}
 	switch to := a[1]; {
 	case name == "bpf_ktime_get_ns", name == "bpf_ktime_get_boot_ns", name == "bpf_ktime_get_coarse_ns":
 		result = r.clock(false)
@@ -68,7 +71,7 @@ func (r *Reader) call(s *state, ins Instruction) {
 	case name == "bpf_timer_start":
 		r.use(decides, a[2].from[:]...)
 		if a[3].isConstant() && a[3].n&1 != 0 { // BPF_F_TIMER_ABS
-			r.meet(a[2].from, r.clock(false).from, true)
+			r.weigh(a[2].from, r.clock(false).from)
 		}
 	case name == "bpf_loop" && a[2].kind == function:
 		r.use(decides, to.from[:]...)
@@ -92,7 +95,7 @@ func (r *Reader) call(s *state, ins Instruction) {
 		r.lookUpRoute(s, a[2])
 	case has("load_bytes"):
 		if bytes, known := length(a[4], 0); known {
-			r.store(s, a[3], 0, unknown, slices.Repeat([]set{r.sets.of(source{inPacket: true})}, bytes))
+			r.store(s, a[3], 0, unknown, r.sets.packetBytes(bytes))
 		}
 		r.use(decides, append(a[2].from[:], a[4].from[:]...)...)
 	case has("store_bytes"):
@@ -127,7 +130,7 @@ func (r *Reader) call(s *state, ins Instruction) {
 }
 
 func (r *Reader) clock(jiffies bool) operand {
-	return operand{value{clock: 1, unit: Unit{jiffies, 1}}, r.sets.number(source{origin: fromClock, jiffies: jiffies}, len(lanes{}))}
+	return operand{value: value{clock: 1, unit: Unit{jiffies, 1}}, from: r.sets.number(source{origin: fromClock, jiffies: jiffies}, len(lanes{}))}
 }
 
 // element returns the arguments of a callback for an element: the map, the key and the value.
@@ -150,7 +153,7 @@ func (r *Reader) callMap(s *state, has func(...string) bool, a [6]operand, resul
 	switch {
 	case has("lookup"):
 		result.value = value{kind: valuePointer, of: to.of, inner: to.inner}
-		if has("__htab_map_lookup_elem") {
+		if has("__htab_map_lookup_elem", "rhtab_lookup_elem") {
 			result.kind = elementOf
 		} else if !isMap {
 			result.kind = mapPointer
@@ -242,6 +245,11 @@ func (r *Reader) escape(s *state, arguments []operand, written set) {
 // of its caller.
 func (r *Reader) callback(s *state, entry int, arguments ...operand) {
 	s.called(operand{value: unknown})
+	if slices.Contains(r.callbacks, entry) { // The callback of a timer can set itself again.
+		return
+	}
+	r.callbacks = append(r.callbacks, entry)
+	defer func() { r.callbacks = r.callbacks[:len(r.callbacks)-1] }()
 	for again := true; again; {
 		in := s.clone()
 		for i, a := range arguments {

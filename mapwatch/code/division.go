@@ -11,7 +11,6 @@ import (
 // multiplies by the reciprocal of a constant divisor, takes the upper half of the product, and shifts
 // it. That would hide the unit of a time in seconds.
 func withDivisions(all []Instruction) []Instruction {
-	const upperHalf = 1 // This offset of a multiplication exists only inside the kernel.
 	all = slices.Clone(all)
 	for pc := 2; pc+1 < len(all); pc++ {
 		low, high, product, shift := &all[pc-2], &all[pc-1], &all[pc], &all[pc+1]

@@ -4,15 +4,20 @@
 // Programs outside this module can rely only on what docs/embedding.md offers. Everything else
 // here may change with any release.
 //
-// A [Reader] follows each path through a program, with what registers and stack slots hold: the
-// clock and constants, members of elements, pointers. It keeps no other numbers, so it needs some
-// milliseconds for a large program. It takes instructions as a compiler writes them or as the kernel
-// shows them, where look-ups are inlined and functions have addresses.
+// A [Reader] follows each path through a program, and notes for each byte of a register or stack
+// where it comes from (origin.go). These flows of all programs are one graph (flow.go), from which
+// counters (counter.go) and moments (moment.go) follow, whatever form the code has. Beside that, the
+// Reader keeps exact values where it can, for pointers, timeouts and the ranges of ports (value.go).
+// It takes instructions as a compiler writes them or as the kernel shows them, where look-ups are
+// inlined. It refuses a program with an instruction that it does not know (opcode.go).
 //
 // The package is pure: it opens no program and no map. Start reading at Reader.Read.
 //
 // HAZARD: what user space stores is not in the programs. A member that programs only read may be
 // anything.
+//
+// HAZARD: a tracing program reads an interface index from a struct of the kernel. That looks like any
+// other number of the kernel.
 //
 // HAZARD: a program puts the clock into the packet itself, and a later one stores those bytes. Only
 // samples then show the time.

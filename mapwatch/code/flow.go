@@ -25,6 +25,7 @@ type fact struct {
 const (
 	configured Doing = math.MaxUint8 - iota // it holds what user space wrote
 	decides                                 // it has an influence on what happens to a packet
+	compared                                // a jump compares it
 )
 
 // store is a Member that programs write at once.
@@ -53,16 +54,19 @@ type flow struct {
 // other.
 type meeting struct {
 	of, with source
-	beside   place // another byte that is added to of
 	compares bool
 }
 
 // graph has the facts of all bytes.
 type graph struct {
-	flows      []flow
-	written    map[place]bool
-	holds, use map[place][]fact
-	grown      bool
+	flows             []flow
+	shapes            map[uint32]Map
+	counting          counting
+	written, compared map[place]bool
+	rivals            map[hop]bool // numbers of which one is a moment
+	addedTo           map[hop]bool // an addend, and where programs store the sum
+	holds, use        map[place][]fact
+	grown             bool
 }
 
 func (g *graph) add(to map[place][]fact, p place, facts ...fact) {
@@ -78,12 +82,16 @@ func has(facts []fact, one ...Doing) bool {
 	return slices.ContainsFunc(facts, func(f fact) bool { return slices.Contains(one, f.does) })
 }
 
-func (g *graph) isTime(p place) bool { return has(g.holds[p], StoresClock, StoresEnd) }
+func (g *graph) isTime(p place) bool {
+	return has(g.holds[p], StoresClock, StoresEnd, StoresScaledClock)
+}
 
 // brings returns what a source brings into a map. If settled, it is known which bytes are times.
 func (g *graph) brings(s source, into uint32, settled bool) (facts []fact) {
 	var held []fact
 	switch {
+	case s.origin == inSum:
+		return nil
 	case s.origin == fromClock:
 		held = []fact{{does: StoresClock, jiffies: s.jiffies, by: 1}}
 	case s.origin == fromInterface:
@@ -96,12 +104,12 @@ func (g *graph) brings(s source, into uint32, settled bool) (facts []fact) {
 		held = g.holds[s.place]
 	}
 	for _, f := range held {
-		isTime := f.does == StoresClock || f.does == StoresEnd || f.does == MayBeTime
+		isTime := f.does == StoresClock || f.does == StoresEnd || f.does == MayBeTime || f.does == StoresScaledClock
 		isScaledBetweenMaps := s.origin == fromMap && s.by != 1
 		isRescaled := s.by == 0 || isScaledBetweenMaps
 		isAltered := s.mixed || s.summed || isRescaled
 		isUnitLost := s.by == 0 || (s.by != 1 && f.scaled)
-		isUnclear := f.does == MayBeTime || s.less != place{} || isUnitLost
+		isUnclear := f.does == MayBeTime || s.less != place{} || s.lost
 		switch {
 		case f.does == StoresUnknown:
 		case f.does == StoresInterface && isAltered:
@@ -113,6 +121,8 @@ func (g *graph) brings(s source, into uint32, settled bool) (facts []fact) {
 			continue
 		case isTime && isUnclear:
 			f = fact{does: MayBeTime}
+		case isTime && (isUnitLost || f.does == StoresScaledClock):
+			f = fact{does: StoresScaledClock}
 		default:
 			f.by *= s.by
 			f.scaled = f.scaled || s.origin == fromMap && s.by != 1
@@ -145,7 +155,7 @@ func (g *graph) passBack(s source, uses ...fact) {
 		case s.origin == toElement:
 		case f.does == Sends, f.does == InTurn, f.does == MakesKeys:
 			g.add(g.use, s.place, f)
-		case f.does == decides, s.mixed, s.summed && f.does != IsInterface:
+		case f.does == decides, f.does == compared, f.does == IsDuration, f.does == MayBeMoment, s.mixed, s.summed && f.does != IsInterface:
 		case f.does == Escapes, s.by == 1 && !s.summed:
 			g.add(g.use, s.place, f)
 		case f.does == IsInterface:
@@ -156,18 +166,14 @@ func (g *graph) passBack(s source, uses ...fact) {
 	}
 }
 
-// meet notes that a byte is what it is compared with.
+// meet notes that a byte which is compared with an interface is one, and that a byte which meets a
+// time may be one. The function judge finds out more about times.
 func (g *graph) meet(m meeting, settled bool) {
 	for _, f := range g.brings(m.with, 0, settled) {
-		isOnlyMember := m.beside == place{} && m.of.less == place{}
-		hasClearUnit := f.does != MayBeTime && m.of.by != 0
 		switch {
 		case f.does == StoresInterface && m.compares:
 			g.passBack(m.of, fact{does: IsInterface, by: f.by})
-		case f.does != StoresClock && f.does != StoresEnd && f.does != MayBeTime, !settled, g.isTime(m.beside):
-		case m.compares && hasClearUnit && isOnlyMember:
-			g.add(g.use, m.of.place, fact{does: ComparesClock, jiffies: f.jiffies, by: f.by / m.of.by, shifted: f.shifted || m.of.shifted})
-		default:
+		case settled && has([]fact{f}, StoresClock, StoresEnd, StoresScaledClock, MayBeTime):
 			g.add(g.use, m.of.place, fact{does: MayBeTime})
 		}
 	}
@@ -175,7 +181,9 @@ func (g *graph) meet(m meeting, settled bool) {
 
 // solve spreads all facts.
 func (r *Reader) solve() *graph {
-	g := &graph{flows: slices.Collect(maps.Keys(r.flows)), written: make(map[place]bool), holds: make(map[place][]fact), use: make(map[place][]fact)}
+	g := &graph{flows: slices.Collect(maps.Keys(r.flows)), shapes: r.shapes, written: make(map[place]bool), compared: make(map[place]bool),
+		rivals: make(map[hop]bool), addedTo: make(map[hop]bool), holds: make(map[place][]fact), use: make(map[place][]fact)}
+	g.counting = newCounting(g.flows)
 	places := make(map[place]bool)
 	for s := range r.stored {
 		for i := range s.Bytes {
@@ -185,10 +193,16 @@ func (r *Reader) solve() *graph {
 		}
 	}
 	// If a program takes an interface from the packet, an earlier one may have put it there.
-	byPacket := slices.ContainsFunc(g.flows, func(f flow) bool { return f.from == source{inPacket: true} && f.to.use.does == IsInterface })
+	byPacket := slices.ContainsFunc(g.flows, func(f flow) bool { return f.from.inPacket && f.to.use.does == IsInterface })
 	for _, f := range g.flows {
 		if f.from.origin == fromMap {
 			places[f.from.place] = true
+		}
+		if f.from.origin == inSum && f.to.Bytes > 0 {
+			g.addedTo[hop{f.from.place, f.to.place()}] = true
+		}
+		if f.from.carried() && f.to.use.does == compared {
+			g.compared[f.from.place] = true
 		}
 		if table := r.shapes[f.to.Map]; f.to.Key && table.Slots == 0 && r.uses[Use{Member: Member{table.ID, true, 0, table.KeyBytes}, Does: Inserts}] {
 			g.passBack(f.from, fact{does: MakesKeys})
@@ -207,6 +221,7 @@ func (r *Reader) solve() *graph {
 			}
 		}
 	}
+	judged := false
 	for _, settled := range []bool{false, true} {
 		for g.grown = true; g.grown; {
 			g.grown = false
@@ -222,6 +237,12 @@ func (r *Reader) solve() *graph {
 				g.meet(m, settled)
 			}
 			g.spreadInterfaces(places)
+			if settled && !g.grown && !judged { // A time that is still unknown would make a duration look like a moment.
+				judged = true
+				for _, c := range r.comparisons {
+					g.judge(c)
+				}
+			}
 		}
 	}
 	return g
@@ -245,14 +266,14 @@ func (g *graph) spreadInterfaces(places map[place]bool) {
 }
 
 // flowUses returns the uses that follow from the flows.
-func (r *Reader) flowUses() (all []Use) {
-	g := r.solve()
+func (r *Reader) flowUses(g *graph) (all []Use) {
 	stored := make(map[store]map[place][]fact)
 	for s := range r.stored {
 		stored[s] = make(map[place][]fact)
 	}
 	for f := range r.flows {
 		to := f.to.place()
+		g.add(stored[f.to.store], to, g.counting.facts(f)...)
 		if f.to.Bytes == 0 || f.from.place == to {
 			continue
 		}
@@ -270,16 +291,16 @@ func (r *Reader) flowUses() (all []Use) {
 	}
 	all = slices.Concat(all, r.runs(numbers[false], false), r.runs(numbers[true], true), r.inert(g))
 	for p, facts := range g.use {
-		g.use[p] = slices.DeleteFunc(facts, func(f fact) bool { return r.isIgnorable(g, p, f) })
+		g.use[p] = slices.DeleteFunc(slices.Clone(facts), func(f fact) bool { return r.isIgnorable(g, p, f) })
 	}
-	return append(all, r.runs(g.use, false)...)
+	return append(all, g.settleRivals(r.runs(g.use, false))...)
 }
 
 // isIgnorable reports whether a use of a byte says nothing, given all that is known of the byte.
 func (r *Reader) isIgnorable(g *graph, p place, f fact) bool {
 	switch f.does {
 	case MayBeTime:
-		return g.isTime(p)
+		return g.isTime(p) || has(g.use[p], ComparesClock, IsDuration, MayBeMoment)
 	case InTurn:
 		return g.written[p]
 	case IsInterface:
@@ -292,20 +313,33 @@ func (r *Reader) isIgnorable(g *graph, p place, f fact) bool {
 	return false
 }
 
-// takeNumbers moves the times and interfaces of a store from its facts to numbers, and gives
+// takeNumbers moves the times, interfaces and counters of a store from its facts to numbers, and gives
 // StoresOther to its other bytes.
 func (g *graph) takeNumbers(s store, facts, numbers map[place][]fact) {
-	end := 0 // of the latest number, whose upper bytes can be 0
+	end := 0         // of the latest number, whose upper bytes can be 0
+	isReset := false // whether the latest counter also gets something else
 	for i := range s.Bytes {
 		p := target{store: s, at: i}.place()
 		known := facts[p]
 		other := has(facts[p], StoresOther)
 		facts[p] = nil
 		for _, f := range known {
-			if f.by != 0 {
+			switch {
+			case f.does.Counts():
+				g.add(numbers, p, f)
+				if f.by == 1 {
+					isReset = other
+				}
+				if !isReset {
+					end = max(end, p.at+1)
+				}
+			case f.by != 0:
 				g.add(numbers, p, f)
 				end = p.at&^7 + 8
-			} else if f.does != StoresOther {
+			case f.does == StoresScaledClock:
+				g.add(facts, p, f)
+				end = p.at&^7 + 8
+			case f.does != StoresOther:
 				g.add(facts, p, f)
 			}
 		}
@@ -334,7 +368,7 @@ func (r *Reader) runs(facts map[place][]fact, inPlace bool) (all []Use) {
 			for p.at >= 0 && at(p, f, u.Bytes) && mayGrow() {
 				u.Bytes++
 			}
-			if f.by != 0 && u.Bytes > 4 { // a shift has made its upper bytes 0
+			if f.by != 0 && u.Bytes > 4 && !f.does.Counts() { // a shift has made its upper bytes 0
 				u.Bytes = 8
 			}
 			if p.at < 0 {
@@ -342,14 +376,15 @@ func (r *Reader) runs(facts map[place][]fact, inPlace bool) (all []Use) {
 				u.Bytes = r.shapes[p.of].ValueBytes
 			}
 			switch by := math.Round(f.by); f.does {
-			case StoresClock, StoresEnd, ComparesClock:
+			case StoresClock, StoresEnd, ComparesClock, MayBeMoment:
 				u.Unit = Unit{f.jiffies, uint64(min(by, 1<<63))}
 				if by == 0 || math.Abs(by-f.by) > by/1e6 {
-					u.Does = MayBeTime
 					u.Unit = Unit{}
-				} else {
-					u.Shifted = f.shifted
 				}
+				if u.Unit.By == 0 && f.does.Stores() {
+					u.Does = StoresScaledClock
+				}
+				u.Shifted = f.shifted
 			case Copies:
 				u.From = Member{Map: f.table, Bytes: r.shapes[f.table].ValueBytes}
 				u.InPlace = false

@@ -40,7 +40,7 @@ func TestFlows(t *testing.T) {
 		"in a checksum": {[]asm.Instructions{{load(asm.R4, flows), asm.Xor.Imm(asm.R4, 1), asm.FnL4CsumReplace.Call()}}, "flows value[0:4]: goes into packets", "flows key[0:4]: is inert"},
 		"an element, or a new one on the stack": {[]asm.Instructions{{asm.Mov.Reg(asm.R9, asm.RFP), asm.Add.Imm(asm.R9, -16), skip(asm.R5, 1), asm.Mov.Reg(asm.R9, flows), clock, store(asm.R9)}},
 			"flows value[0:8]: stores the clock (in place)", "may be"},
-		"an offset that is not known":       {[]asm.Instructions{{asm.Add.Reg(flows, asm.R5), clock, store(flows)}}, "flows value[0:16]: may be a time (in place)", "stores the clock"},
+		"an offset that is not known":       {[]asm.Instructions{{asm.Add.Reg(flows, asm.R5), clock, store(flows)}}, "flows value[0:8]: stores the clock (every 8 bytes) (in place)", "something else"},
 		"from a function that is not known": {[]asm.Instructions{{asm.FnGetSmpProcessorId.Call(), store(flows)}}, "flows value[0:8]: stores something unknown (in place)", "time"},
 		"to a function that is not known":   {[]asm.Instructions{{load(asm.R2, settings), asm.FnSkbUnderCgroup.Call()}}, "settings value[0:4]: escapes", "settings key[0:4]: is inert"},
 		"statistics":                        {[]asm.Instructions{{load(zero, scratch), asm.Add.Imm(zero, 1), asm.StoreMem(scratch, 0, zero, asm.Word)}}, "scratch key[0:4]: is inert", "packets"},
@@ -70,8 +70,8 @@ func TestFlows(t *testing.T) {
 		for _, body := range test.programs {
 			program := slices.Concat(asm.Instructions{asm.LoadMapValue(flows, 1, 0), asm.LoadMapValue(settings, 2, 0), asm.LoadMapValue(scratch, 3, 0)},
 				body, asm.Instructions{asm.Mov.Imm(zero, 0), asm.Return()})
-			if !r.Read(t.Context(), Program{Instructions: encode(t, program), Call: call, Maps: maps,
-				Context: "xdp_buff", Pointers: map[Pointer]string{{"xdp_buff", 16}: Metadata}}) {
+			if r.Read(t.Context(), Program{Instructions: encode(t, program), Call: call, Maps: maps,
+				Context: "xdp_buff", Pointers: map[Pointer]string{{"xdp_buff", 16}: Metadata}}) != nil {
 				t.Fatalf("%s: not read whole", name)
 			}
 		}

@@ -7,6 +7,7 @@ const mostPassed = 64
 type operand struct {
 	value
 	from lanes
+	few  few
 }
 
 // reach notes that the sources of a byte reach a target.
@@ -53,12 +54,8 @@ func (r *Reader) meet(a, b lanes, compares bool) {
 			}
 			all := r.sets.in(pair[0], source.carried)
 			for _, with := range r.sets.in(pair[1], func(s source) bool { return s.origin == fromClock || s.origin == fromInterface || s.carried() }) {
-				for j, of := range all {
-					m := meeting{of: of, with: with, compares: compares}
-					if other := all[(j+1)%len(all)]; of.summed && other.place != of.place {
-						m.beside = other.place
-					}
-					r.meetings[m] = true
+				for _, of := range all {
+					r.meetings[meeting{of: of, with: with, compares: compares}] = true
 				}
 			}
 		}
@@ -69,13 +66,13 @@ func (r *Reader) meet(a, b lanes, compares bool) {
 // of several.
 func (r *Reader) pointer(p value) operand {
 	if p.kind == stackPointer {
-		return operand{p, lanes{r.sets.of(source{origin: toStack, frame: p.frame, off: p.at})}}
+		return operand{value: p, from: lanes{r.sets.of(source{origin: toStack, frame: p.frame, off: p.at})}}
 	}
 	var all []source
 	for _, m := range r.members(member{of: p.of}) {
 		all = append(all, source{origin: toElement, place: place{m.Map, p.kind == keyPointer, presence}, off: p.at})
 	}
-	return operand{p, lanes{r.sets.of(all...)}}
+	return operand{value: p, from: lanes{r.sets.of(all...)}}
 }
 
 // isExact reports whether v is a pointer into a stack or an element, and its offset is known.
@@ -103,6 +100,7 @@ func (r *Reader) sources(s *state, p operand, off, bytes int) []set {
 	r.through(p)
 	all := make([]set, bytes)
 	places := r.leadsTo(p)
+	r.noteIndex(places, off, bytes)
 	some := set(0)
 	byteOf := func(of uint32, key bool, at int) set {
 		return r.sets.of(source{origin: fromMap, place: place{of, key, at}, by: 1})
@@ -119,7 +117,9 @@ func (r *Reader) sources(s *state, p operand, off, bytes int) []set {
 	case p.isConstant() && p.n != 0, len(r.sets.in(p.from[0], func(s source) bool { return s.origin == fromHost })) > 0: // such as a socket
 		some = r.sets.of(source{origin: fromHost})
 	default:
-		some = r.sets.of(source{inPacket: true})
+		for i := range all {
+			all[i] = r.sets.packetByte(off + i)
+		}
 	}
 	for _, to := range places {
 		switch at := to.off + off; {
@@ -162,6 +162,7 @@ func (r *Reader) store(s *state, p operand, off int, v value, from []set) {
 		r.use(Sends, from...)
 	}
 	some := r.sets.changed(change{does: loses}, from...)
+	r.noteIndex(r.leadsTo(p), off, len(from))
 	for _, to := range r.leadsTo(p) { // each may keep what it has
 		switch at := to.off + off; {
 		case to.origin == toStack && to.lost:

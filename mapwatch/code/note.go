@@ -96,17 +96,12 @@ func (r *Reader) put(m member, v value, sources []set, inPlace bool) {
 	if port := v.port(); port != 0 {
 		r.mark(m, mark{restart: restart{port, some}})
 	}
-	addsToOldValue := v.terms[0] == term{m, 1} && v.terms[1].sign == 0
 	isClockSum := v.clock == 1 && !v.loose && v.shift == 0
 	subtractsMember := v.terms[0].sign < 0 || v.terms[1].sign < 0
 	switch {
 	case v.restart.to != 0:
 		if v.isOneMember() && v.terms[0].member == m {
 			r.mark(m, mark{restart: v.restart})
-			if v.n > 0 {
-				r.note(m, Adds, Unit{}, inPlace)
-				r.noteStep(m, v)
-			}
 		}
 		r.read(v)
 	case v.isNever():
@@ -119,28 +114,17 @@ func (r *Reader) put(m member, v value, sources []set, inPlace bool) {
 		for _, l := range r.linked(from, m) {
 			r.links[l] = true
 		}
-	case v.clock == 0 && addsToOldValue && v.shift == 0: // m + something
-		does := Adds
-		if v.n < 0 || v.lowers(m) {
-			does = Subtracts
-		}
-		r.note(m, does, Unit{}, inPlace)
-		if v.sign == either {
-			r.note(m, Adds, Unit{}, inPlace)
-		}
-		r.noteStep(m, v)
+	case slices.Contains(v.terms[:], term{m, 1}) && v.shift == 0: // A sum with the old value reads nothing of it.
+		r.read(v.with(term{m, -1}))
 		if v.orZero && inPlace {
 			r.note(m, StoresNever, Unit{}, inPlace)
 		}
-		noted = true
-	case v.lowers(m): // m - another member
-		r.read(v.with(term{m, -1}))
-		r.note(m, Subtracts, Unit{}, inPlace)
-		r.noteStep(m, v)
-		noted = true
-	case v.clock == 1 && v.terms[0] == term{m, 1} && v.terms[1].sign == 0: // a sum of moments is no moment
-		sources = slices.Repeat([]set{r.sets.mix(sources...)[0]}, len(sources))
-		r.read(v)
+		if v.clock == 1 { // A sum of moments is no moment.
+			sources = slices.Clone(sources)
+			for i, s := range sources {
+				sources[i] = r.sets.changed(change{does: leavesClock}, s)
+			}
+		}
 	case !isClockSum || subtractsMember:
 		r.read(v)
 	case v.terms[0].sign == 0:
@@ -150,9 +134,6 @@ func (r *Reader) put(m member, v value, sources []set, inPlace bool) {
 		for _, t := range v.terms {
 			r.note(t.member, IsDuration, Unit{}, false)
 		}
-	}
-	if !noted && v.restart.to == 0 && slices.Contains(v.terms[:], term{m, 1}) {
-		r.note(m, Accumulates, Unit{}, inPlace)
 	}
 	for _, to := range r.members(m) {
 		r.fill(store{to, inPlace, noted}, r.ofMap(sources, m.of, to.Map))
@@ -186,6 +167,8 @@ func (r *Reader) compare(s *state, ins Instruction) {
 	both := append(first.from[:], second.from[:]...)
 	r.use(decides, both...)
 	r.meet(first.from, second.from, true)
+	r.weigh(first.from, second.from)
+	r.reach(r.sets.union(both...), target{use: fact{does: compared}})
 	s.branch = r.sets.changed(change{does: touches}, both...)
 	a, o := first.value, second.value
 	r.read(a)
@@ -201,29 +184,14 @@ func (r *Reader) compare(s *state, ins Instruction) {
 	}
 }
 
-// noteDifference notes what the difference between the two sides of a comparison has to do with the
-// clock.
+// noteDifference notes the timeout, if the two sides of a comparison differ by an age and a constant.
 func (r *Reader) noteDifference(d value) {
 	if d.clock == -1 {
 		d = constant(0).plus(d, -1)
 	}
-	if d.clock != 1 || d.loose || d.restart.to != 0 {
-		return
-	}
-	switch a, b := d.terms[0], d.terms[1]; {
-	case a.sign == -1 && b.sign == 0:
-		r.noteComparison(a.member, d.unit, d.isFarFromClock())
-		r.noteTimeout(a.member, -d.n, d.unit)
-	case a.sign == -1 && b.sign == -1:
-		for _, l := range r.linked(a.member, b.member) {
-			r.pairs[l] = true
-		}
-	case a.sign == -1:
-		r.noteComparison(a.member, d.unit, !r.isFrozen(b.member))
-		r.note(b.member, IsDuration, Unit{}, false)
-	case b.sign == -1:
-		r.noteComparison(b.member, d.unit, !r.isFrozen(a.member))
-		r.note(a.member, IsDuration, Unit{}, false)
+	isAge := d.clock == 1 && d.terms[0].sign == -1 && d.terms[1].sign == 0
+	if isAge && !d.loose && d.restart.to == 0 {
+		r.noteTimeout(d.terms[0].member, -d.n, d.unit)
 	}
 }
 

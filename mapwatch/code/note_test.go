@@ -22,7 +22,7 @@ func TestAccumulates(t *testing.T) {
 		}
 		var r Reader
 		r.Read(t.Context(), Program{Instructions: encode(t, program), Call: call, Maps: map[uint32]Map{1: {ID: 7, KeyBytes: 4, ValueBytes: 16}}})
-		if got := slices.ContainsFunc(r.Uses(), func(u Use) bool { return u.Does == Accumulates }); got != want {
+		if got := slices.ContainsFunc(r.Uses(), func(u Use) bool { return u.Does == Adds }); got != want {
 			t.Errorf("%v: got %v", op, r.Uses())
 		}
 	}

@@ -20,6 +20,7 @@ const (
 	fromInterface               // the index of one of its interfaces
 	fromHost                    // anything else that the kernel knows
 	fromMap                     // a byte of an element
+	inSum                       // the clock or a byte of an element as an addend, see sum.go
 	toElement                   // a pointer into a map, or whether the map has a key
 	toStack                     // a pointer into a stack
 )
@@ -55,11 +56,12 @@ type source struct {
 	by         float64 // what it was divided by; 0: not known. In the clock and an interface, byte i starts with 256^i
 	scalings   uint8   // how often by or off has changed
 	summed     bool    // something was added
-	shifted    bool    // more than a plausible constant was added, see shift.go
+	shifted    bool    // a setting was added, see shift.go
 	mixed      bool    // it only has an influence, as on a hash
 	lost       bool    // it came through a pointer that may lead elsewhere
 	less       place   // was subtracted from it
 	frame, off int     // of a pointer that is not lost: where it leads
+	addend
 }
 
 // carried reports whether s is a byte of a map that still is what it was, but for its unit and what
@@ -74,12 +76,14 @@ type change struct {
 }
 
 const (
-	sums    = iota // adds change.by, or something unknown, or subtracts change.less
-	scales         // divides by change.by
-	mixes          // leaves nothing of the number
-	touches        // carries into another byte
-	loses          // may or may not be what a load returns
-	shifts         // has added what may turn the clock into another one
+	sums        = iota // adds change.by, or something unknown, or subtracts change.less
+	scales             // divides by change.by
+	mixes              // leaves nothing of the number
+	touches            // carries into another byte
+	loses              // may or may not be what a load returns
+	shifts             // has added what may turn the clock into another one
+	leavesClock        // has turned the clock into a number that is the same on all hosts
+	moves              // adds change.by to a pointer
 )
 
 // mostScalings ends the scalings of a loop.
@@ -87,12 +91,16 @@ const mostScalings = 4
 
 // after returns what a change makes of s, if anything.
 func (s source) after(c change) (_ source, stays bool) {
-	addsConstant := c.does == sums && c.by != 0
+	addsConstant := c.does == moves || (c.does == sums && c.by != 0)
 	isFollowed := !s.lost && s.scalings < mostScalings
 	onlyInfluences := s.mixed || c.does == mixes || c.does == touches
 	switch {
 	case c.does == shifts:
 		s.shifted = s.origin == fromClock || s.carried()
+	case c.does == leavesClock:
+		return s, s.origin != fromClock && s.of != inClock
+	case s.origin == inSum && c.does != scales: // Only withAddends knows the rest of a new sum.
+		return s, false
 	case s.origin >= toElement && addsConstant && isFollowed:
 		s.off += int(c.by)
 		s.scalings++
@@ -270,6 +278,7 @@ func (t *sets) calculate(a, b lanes, operand value, ins Instruction) (l lanes) {
 	switch {
 	case op == asm.Mov:
 		return b
+	case op == asm.Mul && ins.Off == upperHalf:
 	case op == asm.Swap:
 		bytes := min(max(int(ins.Imm)/8, 0), len(l))
 		copy(l[:bytes], a[:])

@@ -37,9 +37,12 @@ type Map struct {
 	Slots                int // of an array, which always has all its keys; else 0
 	PerCPU, Outer        bool
 	Constants            string // the value of a map that neither programs nor user space can write, such as .rodata
+
+	isFrozen bool // it has Constants, which a Reader does not keep
 }
 
-// Instruction is a struct bpf_insn. One with a constant of 8 bytes takes two.
+// Instruction is a struct bpf_insn. One with a constant of 8 bytes takes two. The call of a program's
+// own function has the distance in Imm, as a compiler writes it.
 type Instruction struct {
 	Op, Dst, Src uint8
 	Off          int16

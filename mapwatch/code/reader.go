@@ -2,6 +2,7 @@ package code
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"math"
 	"slices"
@@ -14,25 +15,28 @@ import (
 type Reader struct {
 	uses  map[Use]bool
 	links map[link]bool
-	pairs map[link]bool // whose difference is compared with the clock: one is a duration
 	marks map[mark]bool
 	ends  map[link]bool // a member, and a port in the same map that programs compare it with
 
-	operations map[operation]bool
+	masks map[mask]bool
 
-	flows    map[flow]bool
-	stored   map[store]bool
-	meetings map[meeting]bool
-	shapes   map[uint32]Map // by ID
+	flows       map[flow]bool
+	stored      map[store]bool
+	meetings    map[meeting]bool
+	shapes      map[uint32]Map // by ID
+	indexed     map[place]bool // the bytes of first elements, in arrays that programs index
+	comparisons []comparison
 
 	Program
-	sets    *sets
-	reached map[reached]bool
-	tables  []Map  // that the program uses
-	leads   []bool // to which instructions jumps lead
-	timer   tables // whose bpf_timer calls the function that is being followed
-	steps   int
-	done    func() bool // whether to end
+	sets      *sets
+	reached   map[reached]bool
+	weighed   map[[2]lanes]bool
+	tables    []Map  // that the program uses
+	leads     []bool // to which instructions jumps lead
+	timer     tables // whose bpf_timer calls the function that is being followed
+	callbacks []int  // where the callbacks begin that are being followed
+	steps     int
+	done      func() bool // whether to end
 }
 
 const (
@@ -40,30 +44,19 @@ const (
 	mostDepth = 8       // of calls, as the verifier allows
 )
 
-// Masks of an opcode that package asm does not export.
-const (
-	opMask   = 0xf0
-	modeMask = 0xe0
-	sizeMask = 0x18
-	register = 0x08 // whether the operand is one
+// Errors of Read.
+var (
+	ErrTooLarge = errors.New("it is too large to analyze")
+	ErrUnknown  = errors.New("it has an instruction that this release does not know")
 )
 
-// speculationBarrier is BPF_ST | BPF_NOSPEC, which stores nothing. The verifier inserts it if the
-// loader lacks CAP_PERFMON.
-const speculationBarrier = 0xc2
-
-// Pseudo registers in the source of a constant of 8 bytes, and of a call (linux/bpf.h).
-const (
-	pseudoMap      = 1
-	pseudoMapValue = 2
-	pseudoFunction = 4
-	pseudoCall     = 1
-)
-
-// Read adds what a program does. It returns false if that was too much to follow all of it, or if
-// ctx ended.
-func (r *Reader) Read(ctx context.Context, p Program) bool {
+// Read adds what a program does. After an error, the Reader has only a part of that. Errors:
+// ErrUnknown; ErrTooLarge, also if ctx ends.
+func (r *Reader) Read(ctx context.Context, p Program) error {
 	r.begin()
+	if err := checkInstructions(p.Instructions); err != nil {
+		return err
+	}
 	p.Instructions = withDivisions(p.Instructions)
 	r.Program = p
 	r.tables = nil
@@ -71,12 +64,14 @@ func (r *Reader) Read(ctx context.Context, p Program) bool {
 	r.done = func() bool { return ctx.Err() != nil }
 	r.sets = newSets()
 	r.reached = make(map[reached]bool)
+	r.weighed = make(map[[2]lanes]bool)
 	defer func() {
 		r.Program = Program{}
 		r.leads = nil
 		r.done = nil
 		r.sets = nil
 		r.reached = nil
+		r.weighed = nil
 	}()
 	r.leads = make([]bool, len(p.Instructions)+1)
 	for pc, ins := range p.Instructions {
@@ -102,10 +97,14 @@ func (r *Reader) Read(ctx context.Context, p Program) bool {
 		}
 	}
 	for _, m := range r.tables {
+		m.isFrozen = m.Constants != ""
 		m.Constants = ""
 		r.shapes[m.ID] = m
 	}
-	return r.steps < mostSteps
+	if r.steps >= mostSteps {
+		return ErrTooLarge
+	}
+	return nil
 }
 
 // Add adds what another Reader has read.
@@ -113,24 +112,25 @@ func (r *Reader) Add(o *Reader) {
 	r.begin()
 	maps.Copy(r.uses, o.uses)
 	maps.Copy(r.links, o.links)
-	maps.Copy(r.pairs, o.pairs)
 	maps.Copy(r.marks, o.marks)
 	maps.Copy(r.ends, o.ends)
-	maps.Copy(r.operations, o.operations)
+	maps.Copy(r.masks, o.masks)
 	maps.Copy(r.flows, o.flows)
 	maps.Copy(r.stored, o.stored)
 	maps.Copy(r.meetings, o.meetings)
 	maps.Copy(r.shapes, o.shapes)
+	maps.Copy(r.indexed, o.indexed)
+	r.comparisons = append(r.comparisons, o.comparisons...)
 }
 
 func (r *Reader) begin() {
 	if r.uses == nil {
 		r.uses = make(map[Use]bool)
 		r.links = make(map[link]bool)
-		r.pairs = make(map[link]bool)
 		r.marks = make(map[mark]bool)
 		r.ends = make(map[link]bool)
-		r.operations = make(map[operation]bool)
+		r.masks = make(map[mask]bool)
+		r.indexed = make(map[place]bool)
 		r.shapes = make(map[uint32]Map)
 		r.flows = make(map[flow]bool)
 		r.stored = make(map[store]bool)
@@ -139,7 +139,8 @@ func (r *Reader) begin() {
 }
 
 func jumpTarget(pc int, ins Instruction) int {
-	if asm.Class(ins.Op&7) == asm.Jump32Class && asm.JumpOp(ins.Op&opMask) == asm.Ja {
+	isLong := asm.Class(ins.Op&7) == asm.Jump32Class && asm.JumpOp(ins.Op&opMask) == asm.Ja
+	if isLong || ins.Op == mayGoto {
 		return pc + 1 + int(ins.Imm)
 	}
 	return pc + 1 + int(ins.Off)
@@ -192,15 +193,10 @@ func (r *Reader) run(entry int, s *state) (end *state) {
 				continue
 			case op == asm.Ja:
 				next = jumpTarget(pc, ins)
-			case op == asm.Call && ins.Src == pseudoCall:
-				to := pc + 1 + int(ins.Imm)
-				switch {
-				case len(r.Instructions) > math.MaxInt16 && ins.Off == 0, len(r.Instructions) > math.MaxUint16:
-					r.steps = mostSteps // the function is too far away for the kernel to say where
-				case ins.Off != 0: // the kernel has the lower half of the distance there
-					to = int(uint16(pc + 1 + int(ins.Off)))
-				}
-				s = r.enter(s, to)
+			case ins.Op == mayGoto:
+				reach(jumpTarget(pc, ins), s)
+			case isOwnCall(ins):
+				s = r.enter(s, pc+1+int(ins.Imm))
 				if s == nil {
 					continue
 				}
@@ -255,7 +251,7 @@ func (r *Reader) enter(s *state, entry int) *state {
 
 // push begins the stack of a function.
 func (r *Reader) push(s *state) {
-	s.set(10, r.pointer(value{kind: stackPointer, frame: len(s.stacks)}))
+	s.set(framePointer, r.pointer(value{kind: stackPointer, frame: len(s.stacks)}))
 	s.stacks = append(s.stacks, nil)
 	s.sources = append(s.sources, [stackBytes]set{})
 }
@@ -263,7 +259,8 @@ func (r *Reader) push(s *state) {
 // second returns the second operand of an instruction that calculates or jumps.
 func (r *Reader) second(s *state, ins Instruction) operand {
 	if ins.Op&register == 0 {
-		return operand{constant(int64(ins.Imm)), r.sets.constant(int64(ins.Imm))}
+		n := int64(ins.Imm)
+		return operand{value: constant(n), from: r.sets.constant(n), few: fewOf(n)}
 	}
 	return s.operand(ins.Src)
 }
@@ -274,33 +271,13 @@ func (r *Reader) step(s *state, ins Instruction, pc int) {
 	bytes := [4]int{4, 2, 1, 8}[ins.Op&sizeMask>>3]
 	switch class := asm.Class(ins.Op & 7); class {
 	case asm.ALUClass, asm.ALU64Class:
-		op := asm.ALUOp(ins.Op & opMask)
-		src = r.second(s, ins)
-		if op == asm.Sub {
-			r.meet(dst.from, src.from, false)
-		}
-		if op == asm.And {
-			r.noteMask(dst.value, src.value)
-		}
-		result := operand{r.calculate(dst.withSign(positive), src.withSign(positive), ins), r.sets.calculate(dst.from, src.from, src.value, ins)}
-		if result.value == unknown {
-			r.read(dst.value)
-			r.read(src.value)
-		}
-		result.value = result.withSign(signAfter(dst.value, src.value, ins))
-		if op == asm.Add || op == asm.Sub {
-			result.from = r.shifted(result, dst, src)
-		}
-		if class == asm.ALUClass && op != asm.Swap {
-			clear(result.from[4:])
-		}
-		if result.isExact() && op != asm.Mov {
-			result = r.pointer(result.value)
-		}
-		s.set(ins.Dst, result)
+		s.set(ins.Dst, r.compute(dst, r.second(s, ins), ins))
 	case asm.LdClass:
 		if ins.Op != uint8(asm.LoadImmOp(asm.DWord)) || pc+1 == len(r.Instructions) {
-			s.called(operand{unknown, r.sets.mix()}) // of a packet
+			loaded := operand{value: unknown}
+			copy(loaded.from[:], r.sets.packetBytes(bytes))
+			slices.Reverse(loaded.from[:bytes]) // These loads from a packet convert to host order.
+			s.called(loaded)
 			return
 		}
 		v := r.wide(ins, r.Instructions[pc+1].Imm, pc)
@@ -329,6 +306,42 @@ func (r *Reader) step(s *state, ins Instruction, pc int) {
 		}
 		r.atomic(s, dst, ins, bytes)
 	}
+}
+
+// compute returns all that is known of the result of an instruction that calculates.
+func (r *Reader) compute(dst, src operand, ins Instruction) (result operand) {
+	op := asm.ALUOp(ins.Op & opMask)
+	result.value = r.calculate(dst.withSign(positive), src.withSign(positive), ins)
+	result.from = r.sets.calculate(dst.from, src.from, src.value, ins)
+	result.few = fewAfter(dst.few, src.few, op)
+	if result.value == unknown {
+		r.read(dst.value)
+		r.read(src.value)
+	}
+	result.value = result.withSign(signAfter(dst.value, src.value, ins))
+	switch op {
+	case asm.Add:
+		result.from = r.sets.withAddends(result.from, dst, src, false)
+		result.from = r.shifted(result, dst, src, false)
+		result = r.advanced(result, dst, src)
+	case asm.Sub:
+		r.meet(dst.from, src.from, false)
+		result.from = r.sets.withAddends(result.from, dst, src, true)
+		result.from = r.shifted(result, dst, src, true)
+	case asm.Neg:
+		result.from = r.sets.withAddends(result.from, operand{}, dst, true)
+	case asm.Mod:
+		result.from = r.sets.withRemainder(result.from, dst.from)
+	case asm.And:
+		r.noteMask(dst.value, src.value)
+	}
+	if asm.Class(ins.Op&7) == asm.ALUClass && op != asm.Swap {
+		clear(result.from[4:])
+	}
+	if result.isExact() && op != asm.Mov {
+		return r.pointer(result.value)
+	}
+	return result
 }
 
 // fetch returns all that is known of a number or pointer in memory.
@@ -493,13 +506,6 @@ func (r *Reader) load(s *state, from value, off, bytes int) value {
 
 // atomic follows an instruction that changes memory in one step.
 func (r *Reader) atomic(s *state, to operand, ins Instruction, bytes int) {
-	const ( // <linux/bpf.h>: what it does, beside the operations of ALU instructions
-		fetches = 1
-		xchg    = 0xe1
-		cmpxchg = 0xf1
-		acquire = 0x100
-		release = 0x110
-	)
 	off := int(ins.Off)
 	v := s.operand(ins.Src)
 	if ins.Imm == acquire {
@@ -508,11 +514,11 @@ func (r *Reader) atomic(s *state, to operand, ins Instruction, bytes int) {
 	}
 	before := r.fetch(s, to, off, bytes)
 	if ins.Imm != xchg && ins.Imm != cmpxchg && ins.Imm != release {
-		v.from = r.sets.calculate(before.from, v.from, v.value, Instruction{Op: uint8(ins.Imm &^ fetches)})
-		step := stepOf(v.value)
-		v.value = unknown
-		if asm.ALUOp(ins.Imm&^fetches) == asm.Add && before.member().of != 0 {
-			v.value = before.plus(step, 1).withSign(step.sign)
+		step := v
+		v = operand{value: unknown, from: r.sets.calculate(before.from, step.from, step.value, Instruction{Op: uint8(ins.Imm &^ fetches)})}
+		if asm.ALUOp(ins.Imm&^fetches) == asm.Add {
+			v.from = r.sets.withAddends(v.from, before, step, false)
+			v.value = before.plus(step.value, 1)
 		}
 	}
 	if to.kind == stackPointer {
@@ -522,7 +528,7 @@ func (r *Reader) atomic(s *state, to operand, ins Instruction, bytes int) {
 	switch {
 	case ins.Imm == cmpxchg:
 		r.use(decides, append(before.from[:], s.from[0][:]...)...)
-		s.set(0, operand{unknown, before.from})
+		s.set(0, operand{value: unknown, from: before.from})
 	case ins.Imm&fetches != 0:
 		s.set(ins.Src, before)
 	}

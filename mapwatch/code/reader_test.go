@@ -80,7 +80,7 @@ func TestRead(t *testing.T) {
 		"how long it may live": {asm.Instructions{clock, load(asm.R1, 16), asm.Add.Reg(zero, asm.R1), store(8)},
 			"value[8:16]: stores an end (in place)\nvalue[16:24]: is a duration"},
 		"age":            {asm.Instructions{clock, load(asm.R1, 0), asm.Sub.Reg(zero, asm.R1), store(8)}, "value[0:8]: may be a time\nvalue[8:16]: stores something else (in place)"},
-		"a sum of times": {asm.Instructions{clock, load(asm.R1, 8), asm.Add.Reg(zero, asm.R1), store(8)}, "value[8:16]: stores something else (in place)\nvalue[8:16]: accumulates (in place)"},
+		"a sum of times": {asm.Instructions{clock, load(asm.R1, 8), asm.Add.Reg(zero, asm.R1), store(8)}, "value[8:16]: adds (in place)"},
 		"cookie":         {asm.Instructions{clock, load(asm.R1, 0), asm.Xor.Reg(zero, asm.R1), store(8)}, "value[8:16]: stores something else (in place)"},
 		"idle for too long": {asm.Instructions{clock, load(asm.R1, 0), asm.Sub.Reg(zero, asm.R1), asm.JGT.Imm(zero, 1e9, "end")},
 			"value[0:8]: compares with the clock\nvalue[0:8]: times out after 1s"},
@@ -91,7 +91,7 @@ func TestRead(t *testing.T) {
 		"an end, and a grace period": {asm.Instructions{clock, load(asm.R1, 16), asm.Add.Reg(zero, asm.R1), store(0), clock, load(asm.R1, 0), load(asm.R2, 8), asm.Add.Reg(asm.R1, asm.R2), asm.JGT.Reg(zero, asm.R1, "end")},
 			"value[0:8]: stores an end (in place)\nvalue[8:16]: is a duration\nvalue[16:24]: is a duration"},
 		"what is left until an end": {asm.Instructions{clock, load(asm.R1, 16), asm.Sub.Reg(asm.R1, zero), asm.StoreMem(six, 0, asm.R1, asm.DWord), clock, load(asm.R1, 0), load(asm.R2, 8), asm.Add.Reg(asm.R1, asm.R2), asm.JGT.Reg(zero, asm.R1, "end")},
-			"value[0:8]: stores something else (in place)\nvalue[0:24]: may be a time"},
+			"value[0:8]: stores something else (in place)\nvalue[0:8]: may be a moment, or else value[8:16]\nvalue[8:16]: may be a moment, or else value[0:8]\nvalue[16:24]: may be a time"},
 		"the next index, and 0 again": {asm.Instructions{load(zero, 8), asm.Add.Imm(zero, 1), asm.JLT.Imm(zero, 100, "set"), asm.Mov.Imm(zero, 0), store(8).WithSymbol("set")},
 			"value[8:16]: stores never (in place)\nvalue[8:16]: adds (in place)\nvalue[8:16]: reads"},
 		"packets": {asm.Instructions{load(zero, 8), asm.Add.Imm(zero, 1), store(8)}, "value[8:16]: adds (in place)"},
@@ -145,15 +145,15 @@ func TestRead(t *testing.T) {
 			asm.Mov.Reg(six, asm.R2).WithSymbol("iterate"), clock, store(0), asm.Return(),
 			asm.Mov.Reg(zero, asm.RFP).WithSymbol("stack"), asm.Return())
 		var r Reader
-		whole := r.Read(t.Context(), Program{Instructions: encode(t, program), Call: call, Maps: map[uint32]Map{1: {ID: 7, KeyBytes: 8, ValueBytes: 32}, 2: {ID: 8, KeyBytes: 8, ValueBytes: 32, Outer: true}}})
+		err := r.Read(t.Context(), Program{Instructions: encode(t, program), Call: call, Maps: map[uint32]Map{1: {ID: 7, KeyBytes: 8, ValueBytes: 32}, 2: {ID: 8, KeyBytes: 8, ValueBytes: 32, Outer: true}}})
 		var got []string
 		for _, u := range r.Uses() {
 			if !u.Key && (u.Does != Reads || strings.Contains(test.want, "reads")) {
 				got = append(got, u.String())
 			}
 		}
-		if !whole || strings.Join(got, "\n") != test.want {
-			t.Errorf("%s: whole %v, got\n%s\nwant\n%s", name, whole, strings.Join(got, "\n"), test.want)
+		if err != nil || strings.Join(got, "\n") != test.want {
+			t.Errorf("%s: error %v, got\n%s\nwant\n%s", name, err, strings.Join(got, "\n"), test.want)
 		}
 	}
 }
@@ -210,6 +210,8 @@ func TestReadTimer(t *testing.T) {
 		"resets a counter": {asm.Instructions{asm.StoreImm(asm.R3, 16, 0, asm.Word)}, false},
 		"sweeps its own map": {asm.Instructions{asm.Instruction{OpCode: asm.LoadImmOp(asm.DWord), Dst: asm.R2, Src: asm.PseudoFunc, Constant: -1}.WithReference("each"),
 			asm.FnForEachMapElem.Call(), asm.Return(), remove.WithSymbol("each")}, false},
+		"sets itself again": {asm.Instructions{asm.Mov.Reg(asm.R6, asm.R1), asm.Mov.Reg(asm.R1, asm.R3), asm.Instruction{OpCode: asm.LoadImmOp(asm.DWord), Dst: asm.R2, Src: asm.PseudoFunc, Constant: -1}.WithReference("fired"),
+			asm.FnTimerSetCallback.Call(), asm.Mov.Reg(asm.R1, asm.R6), remove}, true},
 		"deletes in another map": {asm.Instructions{other, remove}, false},
 	} {
 		own := asm.LoadImm(asm.R1, 1, asm.DWord)
@@ -259,30 +261,6 @@ func TestReadRestartedTimer(t *testing.T) {
 	for _, after := range []time.Duration{5 * time.Second, 10 * time.Minute} {
 		if uses := r.Uses(); !slices.Contains(uses, Use{Member: Member{Map: 7, Key: true, Bytes: 4}, Does: TimesOut, After: after}) {
 			t.Errorf("%v, want a timer of %v", uses, after)
-		}
-	}
-}
-
-// TestReadLong: of the distance to a function, the kernel shows the lower half, or nothing since
-// Linux 7.1.
-func TestReadLong(t *testing.T) {
-	const at = 40000
-	program := make([]Instruction, at)
-	for i := range program {
-		program[i] = Instruction{Op: uint8(asm.Mov.Op(asm.ImmSource)), Dst: 7}
-	}
-	program[0] = Instruction{Op: uint8(asm.LoadImmOp(asm.DWord)), Dst: 1, Src: pseudoMapValue, Imm: 1}
-	program[2] = Instruction{Op: uint8(asm.Call.Op(asm.ImmSource)), Src: pseudoCall, Off: int16(at - 3 - 1<<16), Imm: 1}
-	program[3] = Instruction{Op: uint8(asm.Exit.Op(asm.ImmSource))}
-	program = append(program, encode(t, asm.Instructions{asm.Mov.Reg(asm.R6, asm.R1), asm.FnKtimeGetNs.Call(), asm.StoreMem(asm.R6, 0, asm.R0, asm.DWord), asm.Return()})...)
-	for _, known := range []bool{true, false} {
-		if !known {
-			program[2].Off = 0
-		}
-		var r Reader
-		whole := r.Read(t.Context(), Program{Instructions: program, Call: call, Maps: map[uint32]Map{1: {ID: 7, KeyBytes: 4, ValueBytes: 8}}})
-		if uses := r.Uses(); whole != known || known && (len(uses) == 0 || uses[0].Does != StoresClock) {
-			t.Errorf("distance known %v: whole %v, uses %v", known, whole, uses)
 		}
 	}
 }

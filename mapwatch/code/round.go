@@ -111,14 +111,14 @@ func (r *Reader) markCompared(a, b value, op asm.JumpOp) {
 }
 
 // rounds returns a Use for each number that programs count up, if it has one first and one last port.
-func (r *Reader) rounds() (all []Use) {
+func (r *Reader) rounds(uses []Use) (all []Use) {
 	of := make(map[Member][]mark)
 	for m := range r.marks {
 		of[m.Member] = append(of[m.Member], m)
 	}
 	for member, marks := range of {
 		firsts := slices.DeleteFunc(slices.Clone(marks), func(m mark) bool { return m.to == 0 })
-		if len(firsts) == 0 || !r.stores(member, Adds) {
+		if len(firsts) == 0 || !addsTo(uses, member) {
 			continue
 		}
 		first := slices.MinFunc(firsts, func(a, b mark) int { return cmp.Or(cmp.Compare(a.to, b.to), cmp.Compare(a.above, b.above)) })
@@ -145,14 +145,18 @@ func (r *Reader) rounds() (all []Use) {
 	return all
 }
 
+func addsTo(uses []Use, m Member) bool {
+	return slices.ContainsFunc(uses, func(u Use) bool { return u.Member == m && u.Does == Adds })
+}
+
 const portBytes = 2
 
 // blocks returns a Use for each number that programs count up, compare with one port of its
 // element, and set back to another one.
-func (r *Reader) blocks() (all []Use) {
+func (r *Reader) blocks(uses []Use) (all []Use) {
 	for l := range r.links {
 		copiesOwnPort := l.from.Map == l.to.Map && !l.from.Key && l.from.Bytes == portBytes
-		if !copiesOwnPort || !r.stores(l.to, Adds) {
+		if !copiesOwnPort || !addsTo(uses, l.to) {
 			continue
 		}
 		var lasts []Member

@@ -8,7 +8,7 @@ import (
 
 // The clock plus a timeout is a moment on this host's clock. The clock plus the time of the boot is
 // the time of day, and the clock minus a timestamp from a packet is an age. Both mean the same on all
-// hosts, and the instructions tell them from a moment only if the addend is a constant.
+// hosts. If the addend is a setting, the instructions do not tell a timeout from the time of the boot.
 
 // longestShift is more than any timeout, and less than the time since 1970.
 const longestShift = 30 * 365 * 24 * time.Hour
@@ -19,38 +19,37 @@ func (v value) isFarFromClock() bool {
 	return v.clock != 0 && isKnownInNanoseconds && math.Abs(float64(v.n))*float64(v.unit.By) > float64(longestShift)
 }
 
-// shifted returns the lanes of the sum or difference of a and b. They are marked unless one of the two
-// is a constant that can be a timeout.
-func (r *Reader) shifted(sum, a, b operand) lanes {
-	if !sum.isFarFromClock() && (r.isFixed(a) || r.isFixed(b)) {
+// shifted returns the lanes of a + b, or else of a - b, with what that makes of the clock.
+func (r *Reader) shifted(sum, a, b operand, subtracts bool) lanes {
+	isForeign := func(s source) bool { return s.inPacket || s.origin == fromHost }
+	isAge := subtracts && len(r.sets.in(r.sets.union(b.from[:]...), isForeign)) > 0
+	var c change
+	switch {
+	case isAge, sum.isFarFromClock():
+		c.does = leavesClock
+	case r.hasSetting(a) && r.hasClock(b), r.hasClock(a) && r.hasSetting(b):
+		c.does = shifts
+	default:
 		return sum.from
 	}
 	for i, from := range sum.from {
-		sum.from[i] = r.sets.changed(change{does: shifts}, from)
+		sum.from[i] = r.sets.changed(c, from)
 	}
 	return sum.from
 }
 
-// isFixed reports whether a number is made of constants alone.
-func (r *Reader) isFixed(number operand) bool {
-	varies := func(s source) bool {
+// hasSetting reports whether a number has bytes of a map that is no constant.
+func (r *Reader) hasSetting(number operand) bool {
+	isSetting := func(s source) bool {
 		isFrozen := func(m Map) bool { return m.ID == s.of && m.Constants != "" }
-		if s.origin == fromMap {
-			return !slices.ContainsFunc(r.tables, isFrozen)
-		}
-		return s.origin != fromPacket || s.inPacket
+		return s.origin == fromMap && s.of != inContext && !slices.ContainsFunc(r.tables, isFrozen)
 	}
-	return len(r.sets.in(r.sets.union(number.from[:]...), varies)) == 0
+	return len(r.sets.in(r.sets.union(number.from[:]...), isSetting)) > 0
 }
 
-// isFrozen reports whether a member is one of the program's constants. Those that are 0 stay members.
-func (r *Reader) isFrozen(m member) bool { return r.table(value{of: m.of}).Constants != "" }
-
-// noteComparison notes that programs compare a member with the clock.
-func (r *Reader) noteComparison(m member, unit Unit, shifted bool) {
-	for _, m := range r.members(m) {
-		r.uses[Use{Member: m, Does: ComparesClock, Unit: unit, Shifted: shifted}] = true
-	}
+// hasClock reports whether a number has the clock, or bytes of a map that may hold it.
+func (r *Reader) hasClock(number operand) bool {
+	return len(r.sets.in(number.from[0], func(s source) bool { return s.origin == fromClock || s.carried() })) > 0
 }
 
 // withoutShiftedTwins leaves out each shifted use that programs also make without a shift.

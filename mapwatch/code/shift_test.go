@@ -15,14 +15,14 @@ func TestShifted(t *testing.T) {
 		return asm.Instructions{asm.LoadMapValue(asm.R1, number, 0), asm.LoadMem(asm.R1, asm.R1, 0, asm.DWord)}
 	}
 	for name, c := range map[string]struct {
-		addend  asm.Instructions
-		shifted bool
+		addend asm.Instructions
+		want   []bool // Shifted of each use
 	}{
-		"a timeout":            {asm.Instructions{asm.LoadImm(asm.R1, 3600e9, asm.DWord)}, false},
-		"a constant that is 0": {loadFrom(3), false},
-		"the time of the boot": {asm.Instructions{asm.LoadImm(asm.R1, 1.7e18, asm.DWord)}, true},
-		"a setting":            {loadFrom(2), true},
-		"bytes of a packet":    {asm.Instructions{asm.LoadMem(asm.R1, asm.R7, 0, asm.DWord)}, true},
+		"a timeout":            {asm.Instructions{asm.LoadImm(asm.R1, 3600e9, asm.DWord)}, []bool{false}},
+		"a constant that is 0": {loadFrom(3), []bool{false}},
+		"the time of the boot": {asm.Instructions{asm.LoadImm(asm.R1, 1.7e18, asm.DWord)}, nil},
+		"a setting":            {loadFrom(2), []bool{true}},
+		"bytes of a packet":    {asm.Instructions{asm.LoadMem(asm.R1, asm.R7, 0, asm.DWord)}, []bool{false}},
 	} {
 		for does, use := range map[Doing]asm.Instructions{
 			StoresEnd:     {asm.StoreMem(asm.R6, 0, asm.R0, asm.DWord)},
@@ -33,8 +33,8 @@ func TestShifted(t *testing.T) {
 			var r Reader
 			r.Read(t.Context(), Program{Instructions: encode(t, program), Call: call, Maps: maps})
 			uses := slices.DeleteFunc(r.Uses(), func(u Use) bool { return u.Map != 1 || u.Does != does })
-			if len(uses) != 1 || uses[0].Shifted != c.shifted {
-				t.Errorf("%s: got %#v, want one use with Shifted: %v", name, uses, c.shifted)
+			if !slices.EqualFunc(uses, c.want, func(u Use, shifted bool) bool { return u.Shifted == shifted }) {
+				t.Errorf("%s: got %#v, want uses with Shifted: %v", name, uses, c.want)
 			}
 		}
 	}

@@ -59,14 +59,6 @@ func (v value) isNegative() bool {
 	return v.terms[0].sign+v.terms[1].sign < 0
 }
 
-// lowers reports whether v is m minus something that is no constant.
-func (v value) lowers(m member) bool {
-	rest := v.with(term{m, -1})
-	hasMember := v.terms[0] == term{m, 1} || v.terms[1] == term{m, 1}
-	subtractsVariable := !rest.isConstant() && rest.isNegative()
-	return hasMember && v.shift == 0 && subtractsVariable
-}
-
 // signAfter returns the sign of the result of an instruction that calculates.
 func signAfter(dst, src value, ins Instruction) sign {
 	switch op := asm.ALUOp(ins.Op & opMask); op {
@@ -118,17 +110,4 @@ func signOfPaths(v, o value) sign {
 		return negative
 	}
 	return either
-}
-
-// stepOf returns what an atomic addition of v counts as. Whatever is added, it is a count.
-func stepOf(v value) value {
-	switch {
-	case v.isConstant() && v.n != some && int32(v.n) != 0:
-		return constant(int64(int32(v.n)))
-	case v.sign == either:
-		return unknown.withSign(either)
-	case v.isNegative():
-		return constant(-1)
-	}
-	return constant(1)
 }

@@ -11,6 +11,7 @@ type state struct {
 	stacks    [][]slot
 
 	from    [registers]lanes
+	few     [registers]few
 	sources [][stackBytes]set // of each stack
 	branch  set               // what decided the latest jump
 }
@@ -19,12 +20,13 @@ type state struct {
 const stackBytes = 512 + 64
 
 func (s *state) operand(register uint8) operand {
-	return operand{s.registers[register], s.from[register]}
+	return operand{s.registers[register], s.from[register], s.few[register]}
 }
 
 func (s *state) set(register uint8, o operand) {
 	s.registers[register] = o.value
 	s.from[register] = o.from
+	s.few[register] = o.few
 }
 
 // bytes returns the sources of a part of a stack, to be read or written.
@@ -42,7 +44,7 @@ type slot struct {
 }
 
 func (s *state) clone() *state {
-	c := &state{registers: s.registers, stacks: slices.Clone(s.stacks), from: s.from, sources: slices.Clone(s.sources), branch: s.branch}
+	c := &state{registers: s.registers, stacks: slices.Clone(s.stacks), from: s.from, few: s.few, sources: slices.Clone(s.sources), branch: s.branch}
 	for i := range c.stacks {
 		c.stacks[i] = slices.Clone(c.stacks[i])
 	}
@@ -67,7 +69,9 @@ func (s *state) join(o *state, t *sets) (less bool) {
 			unite(s.from[i][:1], []set{s.branch})
 		}
 		s.registers[i] = v.or(o.registers[i])
-		less = less || s.registers[i] != v
+		constants := s.few[i].or(o.few[i])
+		less = less || s.registers[i] != v || s.few[i] != constants
+		s.few[i] = constants
 	}
 	for i := range s.stacks {
 		unite(s.sources[i][:], o.sources[i][:])

@@ -21,49 +21,61 @@ func (m Member) within(o Member) bool {
 	return isSamePart && m.At >= o.At && m.At+m.Bytes <= o.At+o.Bytes
 }
 
+// first returns the lowest byte of m.
+func (m Member) first() place { return place{m.Map, m.Key, m.At} }
+
 // Unit is what a program has made of a clock.
 type Unit struct {
 	Jiffies bool   // of jiffies, else of nanoseconds
-	By      uint64 // divided by this
+	By      uint64 // divided by this; 0: not known
+}
+
+// WrapsSoon reports whether a time of so many bytes overflows within an hour.
+func (u Unit) WrapsSoon(bytes int) bool {
+	return !u.Jiffies && u.By != 0 && float64(u.By)*weight(bytes) < float64(time.Hour)
 }
 
 // Doing is something that programs do with a Member. The order of its values only sorts the uses.
 type Doing uint8
 
 const (
-	StoresClock     Doing = iota + 1 // the present
-	StoresEnd                        // the present and something more
-	StoresNever                      // 0, or the greatest number
-	StoresInterface                  // the index of the packet's interface
-	StoresOther                      // anything else
-	Adds                             // counts up
-	Subtracts                        // counts down
-	ComparesClock                    // with the clock, as the only member
-	IsDuration                       // adds it to a moment, or compares an age with it
-	Reads                            // for something else than to add to it
-	Inserts                          // elements. The Member is the whole key
-	Copies                           // what another map has, see Use.From; also to look for it. Of a queue, also what is made of that
-	GoesRound                        // counts up from Use.First to Use.Last, and begins again
-	TimesOut                         // a time that counts as too old, or as over, Use.After after it was set. Of the whole key: the bpf_timer fires then; 0: not constant
-	GoesBetween                      // as GoesRound, from the port in Use.From to that in Use.To of the same element
-	DeletesByTimer                   // elements, in the callback of a bpf_timer in the same map. The Member is the whole key
-	Inert                            // nothing in the map can reach a packet or a decision. The Member is the whole key
-	InTurn                           // Use.From, which only user space writes, says whether programs use this map or another one. The Member is the whole key
-	Sends                            // it goes into packets
-	IsInterface                      // it goes to bpf_redirect or the like, or is compared with the index of an interface
-	MayBeTime                        // it is made of the clock, or meets the clock, in a way that is not clear
-	StoresUnknown                    // what a function of the kernel has made, or what came through a pointer that was lost
-	Escapes                          // user space wrote it, and it goes to a function that is not known, or through a pointer that was lost
-	TakesPort                        // two bytes of the key are an element of the queue Use.From
-	MakesKeys                        // programs write it in an array, and it goes into the keys of a table that they insert into
-	Accumulates                      // adds the clock, an age or another member to it. The result need not be a counter
+	StoresClock       Doing = iota + 1 // the present
+	StoresEnd                          // the present and something more
+	StoresNever                        // 0, or the greatest number
+	StoresInterface                    // the index of the packet's interface
+	StoresOther                        // anything else
+	Adds                               // counts up
+	Subtracts                          // counts down
+	ComparesClock                      // with the clock or a stored time, so it is a moment
+	IsDuration                         // adds it to a moment, or compares an age with it
+	Reads                              // for something else than to add to it
+	Inserts                            // elements. The Member is the whole key
+	Copies                             // what another map has, see Use.From; also to look for it. Of a queue, also what is made of that
+	GoesRound                          // counts up from Use.First to Use.Last, and begins again
+	TimesOut                           // a time that counts as too old, or as over, Use.After after it was set. Of the whole key: the bpf_timer fires then; 0: not constant
+	GoesBetween                        // as GoesRound, from the port in Use.From to that in Use.To of the same element
+	DeletesByTimer                     // elements, in the callback of a bpf_timer in the same map. The Member is the whole key
+	Inert                              // nothing in the map can reach a packet or a decision. The Member is the whole key
+	InTurn                             // Use.From, which only user space writes, says whether programs use this map or another one. The Member is the whole key
+	Sends                              // it goes into packets
+	IsInterface                        // it goes to bpf_redirect or the like, or is compared with the index of an interface
+	MayBeTime                          // it is made of the clock, or meets the clock, in a way that is not clear
+	StoresUnknown                      // what a function of the kernel has made, or what came through a pointer that was lost
+	Escapes                            // user space wrote it, and it goes to a function that is not known, or through a pointer that was lost
+	TakesPort                          // two bytes of the key are an element of the queue Use.From
+	MakesKeys                          // programs write it in an array, and it goes into the keys of a table that they insert into
+	MayBeMoment                        // its sum with Use.From is compared with the clock, so one of the two is a moment, and the other one a duration
+	StoresScaledClock                  // the clock, in a unit that is not known
+	KeepsShift                         // programs compare it with the clock plus a setting that they also add to it, as for a time of day
+	InHostOrder                        // the key is 4 bytes of a packet, reversed
+	InPacketOrder                      // the key is 4 bytes of a packet, as they are there
 )
 
 // Stores reports whether programs replace the member with something that the analysis has traced.
 // That excludes StoresUnknown.
 func (d Doing) Stores() bool {
 	switch d {
-	case StoresClock, StoresEnd, StoresNever, StoresInterface, StoresOther:
+	case StoresClock, StoresEnd, StoresNever, StoresInterface, StoresOther, StoresScaledClock:
 		return true
 	}
 	return false
@@ -96,9 +108,12 @@ type Use struct {
 	Unit     Unit // of the clock
 	InPlace  bool // through the pointer that a look-up gave
 	Swapped  bool // of TakesPort: the two bytes change places
-	Shifted  bool // of StoresEnd and ComparesClock: what is added to the clock may make it the time of day, or an age
+	Shifted  bool // of a time: a setting is added to the clock, which may make it the time of day
 	From, To Member
 	FlagBits int // of Adds and Subtracts: so many of the lowest bits are flags, and only the others count
+	// Stride is not 0 if programs reach the Member by an index, so that the use is also of the further
+	// elements of an array. It estimates their distance, in case no type says that.
+	Stride int
 
 	First, Last uint16
 	After       time.Duration
@@ -109,27 +124,24 @@ type link struct{ from, to Member }
 
 // Uses returns what the programs that were read do, sorted and each once.
 func (r *Reader) Uses() []Use {
-	all := slices.Concat(r.flowUses(), r.rounds(), r.blocks(), r.ports(), slices.Collect(maps.Keys(r.uses)))
+	g := r.solve()
+	all := r.flowUses(g)
+	all = slices.Concat(all, r.rounds(all), r.blocks(all), r.ports(), r.orders(), slices.Collect(maps.Keys(r.uses)))
 	for _, l := range joined(r.links) {
 		if l.from.Map != l.to.Map {
 			all = append(all, Use{Member: l.to, Does: Copies, From: l.from})
 		}
 	}
-	for p := range r.pairs { // an age is compared with the other one of the two
-		for _, of := range [][2]Member{{p.from, p.to}, {p.to, p.from}} {
-			if slices.ContainsFunc(all, func(u Use) bool { return u.Member == of[0] && (u.Does == StoresClock || u.Does == StoresEnd) }) {
-				all = append(all, Use{Member: of[1], Does: IsDuration})
-			}
-		}
-	}
-	known := slices.DeleteFunc(slices.Clone(all), func(u Use) bool { return u.Does != ComparesClock && u.Does != IsDuration })
+	known := slices.DeleteFunc(slices.Clone(all), func(u Use) bool { return u.Does != ComparesClock && u.Does != IsDuration && u.Does != MayBeMoment })
 	all = slices.DeleteFunc(all, func(u Use) bool {
 		return u.Does == MayBeTime && slices.ContainsFunc(known, func(o Use) bool { return u.within(o.Member) })
 	})
+	all = append(all, g.comparedCounters(all)...)
 	for i, u := range all {
 		if u.Does.Counts() {
-			all[i].FlagBits = r.flagBits(u.Member)
+			all[i].FlagBits = r.flagBits(g.counting, u.Member)
 		}
+		all[i].Stride = r.stride(u.Member)
 	}
 	all = withoutShiftedTwins(all)
 	slices.SortFunc(all, compareUses)
@@ -184,15 +196,6 @@ func joined(links map[link]bool) (all []link) {
 	return all
 }
 
-func (r *Reader) stores(m Member, does Doing) bool {
-	for u := range r.uses {
-		if u.Member == m && u.Does == does {
-			return true
-		}
-	}
-	return false
-}
-
 // String returns a text such as "value[8:16]", without the map.
 func (m Member) String() string {
 	part := "value"
@@ -206,9 +209,10 @@ func (m Member) String() string {
 func (u Use) String() string {
 	text := fmt.Sprintf("%s: %s", u.Member, [...]string{"?", "stores the clock", "stores an end", "stores never", "stores the interface",
 		"stores something else", "adds", "subtracts", "compares with the clock", "is a duration", "reads", "inserts", "copies", "goes round", "times out", "goes round", "deletes by a timer",
-		"is inert", "is used in turn by", "goes into packets", "is an interface", "may be a time", "stores something unknown", "escapes", "takes the port", "goes into keys", "accumulates"}[u.Does])
+		"is inert", "is used in turn by", "goes into packets", "is an interface", "may be a time", "stores something unknown", "escapes", "takes the port", "goes into keys",
+		"may be a moment, or else", "stores the clock in an unknown unit", "keeps the shift of the clock", "is in host order", "is in the packet's order"}[u.Does])
 	switch {
-	case u.Does == Copies, u.Does == InTurn, u.Does == TakesPort:
+	case u.Does == Copies, u.Does == InTurn, u.Does == TakesPort, u.Does == MayBeMoment:
 		text += " " + u.From.String()
 	case u.Does == GoesRound:
 		text += fmt.Sprintf(" from %d to %d", u.First, u.Last)
@@ -225,6 +229,9 @@ func (u Use) String() string {
 	}
 	if u.Swapped {
 		text += " (swapped)"
+	}
+	if u.Stride > 0 {
+		text += fmt.Sprintf(" (every %d bytes)", u.Stride)
 	}
 	if u.InPlace {
 		text += " (in place)"

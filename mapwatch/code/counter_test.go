@@ -12,7 +12,7 @@ func readUses(t *testing.T, body ...asm.Instruction) []Use {
 	t.Helper()
 	program := slices.Concat(asm.Instructions{asm.LoadMapValue(asm.R6, 1, 0), asm.LoadMapValue(asm.R7, 2, 0)}, body, asm.Instructions{asm.Mov.Imm(asm.R0, 0), asm.Return()})
 	var r Reader
-	if !r.Read(t.Context(), Program{Instructions: encode(t, program), Call: call, Maps: map[uint32]Map{1: {ID: 1, KeyBytes: 4, ValueBytes: 16}, 2: {ID: 2, KeyBytes: 4, ValueBytes: 16}}}) {
+	if r.Read(t.Context(), Program{Instructions: encode(t, program), Call: call, Maps: map[uint32]Map{1: {ID: 1, KeyBytes: 4, ValueBytes: 16}, 2: {ID: 2, KeyBytes: 4, ValueBytes: 16}}}) != nil {
 		t.Fatal("the program was not read whole")
 	}
 	return r.Uses()
@@ -56,6 +56,31 @@ func TestOneAdditionForTwoMaps(t *testing.T) {
 		counter := Member{Map: id, Bytes: 8}
 		if !slices.Contains(uses, Use{Member: counter, Does: Adds, InPlace: true}) || slices.Contains(uses, Use{Member: counter, Does: StoresOther, InPlace: true}) {
 			t.Errorf("map %d is not only counted up: %v", id, uses)
+		}
+	}
+}
+
+// TestFormsOfCounters wants the same counter in map 1, however the program gets there. The counter is
+// in r1, and a number of the packet in r2.
+func TestFormsOfCounters(t *testing.T) {
+	skip := asm.Instruction{OpCode: asm.JEq.Op(asm.ImmSource), Dst: asm.R2, Offset: 1}
+	load := func(from asm.Register) asm.Instruction { return asm.LoadMem(asm.R1, from, 8, asm.DWord) }
+	store := func(to asm.Register) asm.Instruction { return asm.StoreMem(to, 8, asm.R1, asm.DWord) }
+	add := asm.Add.Imm(asm.R1, 1)
+	for name, test := range map[string]struct {
+		program asm.Instructions
+		stride  int
+	}{
+		"saturating":          {program: asm.Instructions{add, skip, asm.Mov.Imm(asm.R1, -1), store(asm.R6)}},
+		"a remainder":         {program: asm.Instructions{add, asm.Mod.Reg(asm.R1, asm.R2), store(asm.R6)}},
+		"raised in a copy":    {program: asm.Instructions{store(asm.R7), load(asm.R7), add, store(asm.R7), load(asm.R7), store(asm.R6)}},
+		"raised into a copy":  {program: asm.Instructions{add, store(asm.R7), load(asm.R7), store(asm.R6)}},
+		"one of two members":  {program: asm.Instructions{asm.Mov.Imm(asm.R3, 0), skip, asm.Mov.Imm(asm.R3, -8), asm.Add.Reg(asm.R6, asm.R3), load(asm.R6), add, store(asm.R6)}},
+		"an array's elements": {asm.Instructions{asm.LSh.Imm(asm.R2, 3), asm.Add.Reg(asm.R6, asm.R2), load(asm.R6), add, store(asm.R6)}, 8},
+	} {
+		uses := readUses(t, slices.Concat(asm.Instructions{load(asm.R6), asm.LoadMem(asm.R2, asm.R9, 0, asm.Byte)}, test.program)...)
+		if want := (Use{Member: Member{Map: 1, At: 8, Bytes: 8}, Does: Adds, InPlace: true, Stride: test.stride}); !slices.Contains(uses, want) {
+			t.Errorf("%s: got %v, want %v", name, uses, want)
 		}
 	}
 }
