@@ -139,6 +139,7 @@ test-race:
 
 test-hooks: # every test of the hooks, in two guests of one core each; test/cmd/kernels/suite.go says of which ones only a sample
 	$(GO) run ./test/cmd/kernels -suites gate -kernels 6.12 -preempt full
+	$(GO) run ./test/cmd/kernels -suites reader -kernels newest -preempt full
 
 # The rows mostly wait, so they all run at once.
 EVERYDAY = $(ROOTTEST) -parallel 16 -tags e2e ./test/e2e/everyday

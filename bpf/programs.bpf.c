@@ -8,7 +8,7 @@
  * User space reads one record for each map of each program. Maps in outer maps
  * are not among them: the program uses the outer one.
  *
- * Since Linux 5.9.
+ * Since Linux 5.10.
  */
 
 #include <linux/bpf.h>
@@ -32,6 +32,7 @@ struct bpf_prog_aux {
 	__u32 used_map_cnt;
 	__u32 id;
 	struct bpf_map **used_maps;
+	enum bpf_prog_type saved_dst_prog_type;
 	char name[NAME_BYTES];
 } __attribute__((preserve_access_index));
 
@@ -79,6 +80,8 @@ int list_uses(struct bpf_iter__bpf_prog *ctx)
 	maps = BPF_CORE_READ(aux, used_maps);
 	count = BPF_CORE_READ(aux, used_map_cnt);
 	use.program_type = BPF_CORE_READ(program, type);
+	if (use.program_type == BPF_PROG_TYPE_EXT) /* An extension has the context of the program that it replaces. */
+		use.program_type = BPF_CORE_READ(aux, saved_dst_prog_type);
 	use.program = BPF_CORE_READ(aux, id);
 	bpf_core_read(&use.program_name, sizeof(use.program_name), &aux->name);
 	for (__u32 i = 0; i < MOST_MAPS; i++) {

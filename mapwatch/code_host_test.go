@@ -80,7 +80,7 @@ func TestUses(t *testing.T) {
 			}
 		}
 		for line := range strings.Lines(string(want)) {
-			if strings.HasPrefix(line, name+" ") && !strings.Contains(line, "times out") {
+			if strings.HasPrefix(line, name+" ") && !strings.Contains(line, "times out") && !strings.Contains(line, "keeps the shift") { // uptime_ns is a constant here
 				expected.WriteString(line)
 			}
 		}
@@ -219,6 +219,18 @@ func storesClock(t *testing.T, h *mapwatch.Host, id uint32, unit time.Duration) 
 	return slices.Contains(uses, code.Use{Member: code.Member{Map: id, Bytes: 8}, Does: code.StoresClock, Unit: code.Unit{By: uint64(unit)}, InPlace: true})
 }
 
+// TestUsesThroughScratchSpace: only a program that does not use the map reads the clock.
+func TestUsesThroughScratchSpace(t *testing.T) {
+	h := hostThatHasListed(t)
+	scratch, _ := newVariables(t, 0)
+	m, id := newVariables(t, 0)
+	loadStamp(t, scratch)
+	loadStamp(t, m, asm.LoadMapValue(asm.R1, scratch.FD(), 0), asm.LoadMem(asm.R0, asm.R1, 0, asm.DWord))
+	if !storesClock(t, h, id, time.Nanosecond) {
+		t.Error("the clock is lost in the scratch space")
+	}
+}
+
 // filler returns instructions that change nothing that matters.
 func filler(n int) asm.Instructions {
 	return slices.Repeat(asm.Instructions{asm.Mov.Imm(asm.R7, 1)}, n)
@@ -245,15 +257,16 @@ func TestTooLargeProgramHidesOnlyItsMaps(t *testing.T) {
 	loadStamp(t, other)
 	for range 2 {
 		uses, err := h.Uses(t.Context(), []uint32{hiddenID})
-		if uses != nil || !errors.Is(err, mapwatch.ErrUnsupported) || !strings.Contains(err.Error(), fmt.Sprintf("stamp (ID %d): it is too large", large)) {
+		if len(uses) > 0 || !errors.Is(err, mapwatch.ErrUnsupported) || !strings.Contains(err.Error(), fmt.Sprintf("stamp (ID %d): it is too large", large)) {
 			t.Errorf("got %v and %v, want only an error that names the program", uses, err)
 		}
 	}
 	if mapwatch.AnalysisOf(h, large) == nil {
 		t.Error("the failure is not cached")
 	}
-	if !storesClock(t, h, otherID, time.Nanosecond) {
-		t.Error("the program of another map was not read")
+	uses, err := h.Uses(t.Context(), []uint32{hiddenID, otherID})
+	if len(uses) == 0 || mapwatch.Unread(err, otherID) != nil || mapwatch.Unread(err, hiddenID) == nil {
+		t.Errorf("got %v and %v, want the uses of the other map, and an error for the first one alone", uses, err)
 	}
 }
 

@@ -7,13 +7,18 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"math"
+	"runtime"
 	"slices"
+	"unsafe"
 
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/btf"
 	"github.com/cilium/ebpf/link"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/mapgossip/mapgossip/mapwatch/internal/sys"
 )
 
 // deviceMap is a map, and the first program on an interface that was found to use it.
@@ -194,10 +199,11 @@ func queryPrograms(iface netlink.Link) (programs []uint32, err error) {
 	}
 	for _, hook := range hooks {
 		result, err := link.QueryPrograms(link.QueryOptions{Target: iface.Attrs().Index, Attach: hook})
+		isDenied := err != nil && isQueryDenied() // The library reports a denial as ErrNotSupported.
 		switch {
-		case errors.Is(err, unix.EPERM) && DeviceNeedsNetAdmin():
-			return nil, fmt.Errorf("%w: Linux 6.6 to 6.8 show them to CAP_NET_ADMIN only; use a pin path, or run with that capability, too", ErrPermission)
-		case errors.Is(err, unix.EPERM) && kernelIsBefore(6, 6): // The kernel checks the capability before it finds that it has no tcx.
+		case isDenied && hasTCX():
+			return nil, fmt.Errorf("%w: this kernel shows them to CAP_NET_ADMIN only; use a pin path, or run with that capability, too", ErrPermission)
+		case isDenied: // The kernel checks the capability before it finds that it has no tcx.
 		case errors.Is(err, unix.EINVAL), errors.Is(err, ebpf.ErrNotSupported): // The kernel has no tcx.
 		case errors.Is(err, unix.ENODEV): // The interface has just been removed.
 		case err != nil:
@@ -211,9 +217,39 @@ func queryPrograms(iface netlink.Link) (programs []uint32, err error) {
 	return programs, nil
 }
 
-// DeviceNeedsNetAdmin reports whether a dev: target needs CAP_NET_ADMIN beside CAP_SYS_ADMIN. Linux
-// 6.6 added tcx, and BPF_PROG_QUERY accepts CAP_SYS_ADMIN since Linux 6.9.
-func DeviceNeedsNetAdmin() bool { return !kernelIsBefore(6, 6) && kernelIsBefore(6, 9) }
+// isQueryDenied reports whether this thread may not use BPF_PROG_QUERY.
+func isQueryDenied() bool {
+	noTarget := struct{ fd uint32 }{math.MaxUint32}
+	_, err := sys.BPF(unix.BPF_PROG_QUERY, unsafe.Pointer(&noTarget), unsafe.Sizeof(noTarget))
+	return errors.Is(err, unix.EPERM)
+}
+
+// hasTCX reports whether the kernel has tcx. Linux 6.6 added it, and so did some vendors' older kernels.
+func hasTCX() bool {
+	kernel, err := sys.BTFCache().Kernel()
+	if err != nil {
+		return !kernelIsBefore(6, 6)
+	}
+	var entry *btf.Struct
+	return kernel.TypeByName("tcx_entry", &entry) == nil
+}
+
+// DeviceNeedsNetAdmin reports whether a dev: target needs CAP_NET_ADMIN beside CAP_SYS_ADMIN, as on
+// Linux 6.6 to 6.8. It asks the kernel if the process has CAP_SYS_ADMIN, and else goes by the version.
+func DeviceNeedsNetAdmin() bool {
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	header := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}
+	var had [2]unix.CapUserData
+	err := unix.Capget(&header, &had[0])
+	without := had
+	without[0].Effective &^= 1 << unix.CAP_NET_ADMIN
+	if err != nil || had[0].Effective&(1<<unix.CAP_SYS_ADMIN) == 0 || unix.Capset(&header, &without[0]) != nil {
+		return !kernelIsBefore(6, 6) && kernelIsBefore(6, 9)
+	}
+	defer unix.Capset(&header, &had[0]) // The capability is still permitted, so this cannot fail.
+	return isQueryDenied() && hasTCX()
+}
 
 // kernelIsBefore reports whether the kernel's release is older than major.minor. An unknown release is not.
 func kernelIsBefore(major, minor int) bool {

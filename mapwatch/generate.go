@@ -61,3 +61,4 @@ package mapwatch
 // Programs that only tests load.
 
 //go:generate go run github.com/cilium/ebpf/cmd/bpf2go -cc clang-14 -strip llvm-strip-14 -target bpfel -go-package mapwatch_test -tags linux -output-suffix _test -no-global-types purposes testdata/purposes.bpf.c -- -mcpu=v3 -Wall -Wextra -Wno-unused-parameter -Werror -idirafter /usr/include/x86_64-linux-gnu
+//go:generate go run github.com/cilium/ebpf/cmd/bpf2go -cc clang-14 -strip llvm-strip-14 -target bpfel -go-package mapwatch_test -tags linux -output-suffix _test -no-global-types forms testdata/forms.bpf.c -- -mcpu=v2 -Wall -Wextra -Wno-unused-parameter -Wno-missing-field-initializers -Werror -idirafter /usr/include/x86_64-linux-gnu

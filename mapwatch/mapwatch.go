@@ -26,12 +26,13 @@ type Kernel interface {
 	// will do. Errors are those of Open.
 	Describe(target string) (Description, error)
 
-	// Uses returns what the loaded programs that use one of these maps do with the elements of all
-	// their maps. Maps have the numbers that Describe returns. It leaves out what agents do.
-	// Each program is analyzed once, which can take a second. If one of these programs cannot be read,
-	// there is no result, because a missing use can change the meaning of the others. Since Linux 5.10,
-	// with the capabilities of Programs. Errors: ErrPermission, also for a blinded program; ErrUnsupported,
-	// also for a program that is too large; and the cause of the end of ctx.
+	// Uses returns what the programs of ProgramsNear do with the elements of all their maps. Maps have
+	// the numbers that Describe returns. It leaves out what agents do. Each program is analyzed once,
+	// which can take a second. The maps of a program that cannot be read have no uses, because a missing
+	// use can change the meaning of the others. If that concerns one of these maps, there is an error
+	// beside the uses of the others, see Unread. Since Linux 5.10, with the capabilities of Programs.
+	// Errors: ErrPermission, also for a blinded program; ErrUnsupported, also for a program that is too
+	// large or not understood; and the cause of the end of ctx.
 	Uses(ctx context.Context, maps []uint32) ([]code.Use, error)
 
 	// Inner returns the maps that are in an outer map (array_of_maps,

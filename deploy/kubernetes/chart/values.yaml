@@ -86,7 +86,8 @@ resources:
     memory: 128Mi # more if maps have millions of entries
 
 # Linux before 5.12 needs SYSLOG too, before 5.11 SYS_RESOURCE. Maps named by dev:, name: or id:
-# need SYS_ADMIN. Reading a map's BTF types needs PERFMON, and before Linux 5.13 SYS_ADMIN.
+# need SYS_ADMIN, and for dev: the chart then adds NET_ADMIN.
+# Reading a map's BTF types needs PERFMON, and before Linux 5.13 SYS_ADMIN.
 capabilities: [BPF, PERFMON]
 
 # Only containerd before 1.6.9 and CRI-O before 1.31 need {type: Unconfined}: their profile

@@ -17,6 +17,7 @@ const (
 	suiteHooks       = "hooks"       // the tests of mapwatch and capture, but for conformanceTest
 	suiteAgents      = "agents"      // the guest tests of node
 	suiteConformance = "conformance" // conformanceTest
+	suiteReader      = "reader"      // readerTests
 	suiteGate        = "gate"        // every guest test, some with a sample of their subtests
 )
 
@@ -26,6 +27,9 @@ var soakSuites = []string{suiteTable, suiteHooks, suiteAgents, suiteConformance}
 const capturePackage = "mapwatch/internal/capture"
 
 const conformanceTest = "TestHostConformanceByHooks"
+
+// readerTests show that the reader of programs finds the same facts on a kernel. The suite hooks has them, too.
+var readerTests = []string{"TestOrdinaryForms", "TestUsesOnAHardenedKernel", "TestUsesOfLongPrograms", "TestUsesOfExtensions", "TestUsesOfNewerKernels"}
 
 // gateRunTests is the number of tests in one run of suiteGate. With short runs, its guests end at
 // about the same time.
@@ -73,10 +77,14 @@ func testRuns(suite string) ([]testRun, error) {
 			runs = append(runs, testRun{pkg: pkg, skip: "WithoutBatches$|^" + conformanceTest + "$", must: tests}) // no hook is in the first
 		case suite == suiteAgents && pkg == "node":
 			runs = append(runs, testRun{pkg: pkg, run: "^(" + strings.Join(tests, "|") + ")$", must: tests})
+		case suite == suiteReader:
+			if pkg == "mapwatch" {
+				runs = append(runs, testRun{pkg: pkg, run: "^(" + strings.Join(readerTests, "|") + ")$", must: readerTests})
+			}
 		case suite == suiteConformance && pkg == "mapwatch":
 			runs = append(runs, testRun{pkg: pkg, run: "^" + conformanceTest + "$", must: []string{conformanceTest}})
 		case !slices.Contains(soakSuites, suite):
-			return nil, fmt.Errorf("there is no suite %q: use %s or %s", suite, strings.Join(soakSuites, ", "), suiteGate)
+			return nil, fmt.Errorf("there is no suite %q: use %s, %s or %s", suite, strings.Join(soakSuites, ", "), suiteReader, suiteGate)
 		}
 	}
 	return runs, nil

@@ -91,7 +91,9 @@ spec:
             readOnlyRootFilesystem: true
             capabilities:
               drop: [ALL]
-              add: {{ toJson .Values.capabilities }}
+              {{- /* Some kernels show the programs of an interface only to NET_ADMIN. The agent drops it on all others. */}}
+              {{- $byDevice := and (has "SYS_ADMIN" .Values.capabilities) (regexMatch "[\"= ]dev:" (toJson .Values.config)) }}
+              add: {{ ternary (append .Values.capabilities "NET_ADMIN" | uniq) .Values.capabilities $byDevice | toJson }}
             seccompProfile:
               {{- toYaml .Values.seccompProfile | nindent 14 }}
             {{- with .Values.appArmorProfile }}
