@@ -83,6 +83,7 @@ func (bd *binder) openState(b *binding, p *past) {
 	state.Counters, state.Lags = b.State.Counters, b.State.Lags
 	state.NoValues, state.NoRecords = b.State.NoValues, b.State.NoRecords
 	state.Access = bd.maps.verdicts[b.Name].access()
+	b.KeyInHostOrder = bd.maps.verdicts[b.Name].isInHostOrder()
 	state.NearConnections = bd.maps.configured.HasConnectionTable()
 	b.State = state
 	was.Policies = was.Policies.Then(state.Policies())

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/advisor"
 	"github.com/mapgossip/mapgossip/internal/operator/finding"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/reconcile"
@@ -331,6 +332,7 @@ func (x *countsFeature) counting(c *counts) reconcile.Counting {
 	}
 	how.SendOnly, how.ReceiveOnly = c.of.Direction == DirectionSend, c.of.Direction == DirectionReceive
 	how.LocalDeletes = c.of.Events == EventsUpdate
+	how.Signed = advisor.AddsSigned(c.of.Parsed)
 	return how
 }
 

@@ -2,6 +2,7 @@ package advisor
 
 import (
 	"context"
+	"net"
 	"slices"
 
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
@@ -31,22 +32,21 @@ func NewSubject(c option.Parsed, m TypedMap, ids []uint32) Subject {
 func (s Subject) Shape() mapwatch.Shape               { return s.shape }
 func (s Subject) Layouts() (key, value layout.Layout) { return s.key, s.value }
 
-// Users returns the IDs of the programs that use the map.
+// Users returns the IDs of the programs whose code bears on the map.
 func (s Subject) Users(programs []mapwatch.Program) (ids []uint32) {
-	for _, p := range programs {
-		if slices.ContainsFunc(p.Maps, func(m mapwatch.ProgramMap) bool { return slices.Contains(s.IDs, m.ID) }) {
-			ids = append(ids, p.ID)
-		}
+	for _, p := range mapwatch.ProgramsNear(programs, s.IDs) {
+		ids = append(ids, p.ID)
 	}
 	return ids
 }
 
 // Analysis is what the present programs of one Subject prove.
 type Analysis struct {
-	Programs []uint32 // Programs has the IDs of the programs that use the map.
-	Proofs   []Proof
-	Access   reconcile.Access // Access is not valid after an error.
-	Err      error            // Err says why the programs could not be read.
+	Programs  []uint32 // Programs has the result of Subject.Users.
+	Proofs    []Proof
+	Access    reconcile.Access // Access is not valid after an error.
+	HostOrder bool             // HostOrder is true if programs reverse 4 bytes of a packet to make the key.
+	Err       error            // Err says why the programs could not be read.
 }
 
 // Analyze returns an Analysis for each subject. It blocks for up to a second for each program that
@@ -69,9 +69,15 @@ func Analyze(ctx context.Context, kernel mapwatch.Kernel, subjects []Subject) []
 		uses, a.Err = kernel.Uses(ctx, s.IDs)
 		uses = slices.DeleteFunc(slices.Clone(uses), func(u code.Use) bool { return !slices.Contains(s.IDs, u.Map) })
 		a.Access = accessOf(uses)
+		a.HostOrder = sample.Does(uses, code.InHostOrder)
 		a.Proofs = Prove(s, s.Config.Types, uses)
 	}
 	return results
+}
+
+// HasOpenKeyOrder reports whether only the code can tell in which byte order a map wants addresses.
+func HasOpenKeyOrder(c option.Parsed, shape mapwatch.Shape) bool {
+	return c.Key == "" && c.Profile == "" && shape.KeyBytes == net.IPv4len && !shape.IsArray()
 }
 
 // accessOf returns the most that the uses of one map do to it.

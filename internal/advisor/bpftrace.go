@@ -7,7 +7,6 @@ import (
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
 
 // Other profiles know a map by its name. bpftrace's users choose the names, and its count() and its
@@ -30,26 +29,25 @@ func IsOfScript(c option.Parsed, name string) bool {
 	return c.Profile == bpftraceProfile && strings.HasPrefix(name, scriptPrefix)
 }
 
-// isAggregation reports whether a map looks like one of bpftrace's aggregations, such as count().
+// AddsSigned reports whether the counters of c may get negative numbers, although they are declared as
+// rising. The code of sum() does not show the sign of its argument.
+func AddsSigned(c option.Parsed) bool { return c.Profile == bpftraceProfile }
+
+// isAggregation reports whether a map looks like one of bpftrace's aggregations, such as count(). Since
+// bpftrace 0.22, avg() has its sum and its count in one value.
 func isAggregation(shape mapwatch.Shape) bool {
-	return strings.HasPrefix(shape.Name, scriptPrefix) && shape.IsPerCPU() && shape.ValueBytes == 8
+	return strings.HasPrefix(shape.Name, scriptPrefix) && shape.IsPerCPU() && (shape.ValueBytes == 8 || shape.ValueBytes == 16)
 }
 
-// asAdditions returns the uses of an aggregation, with each accumulation as an addition. Only sum()
-// and its kin accumulate there, as in sum(nsecs - @start[tid]).
-func asAdditions(uses []code.Use) []code.Use {
-	uses = slices.Clone(uses)
-	for i, u := range uses {
-		if u.Does == code.Accumulates {
-			uses[i].Does = code.Adds
+// provesSum reports whether the proofs show that the value of a map is all counters that only rise.
+func provesSum(w *sample.Watched, proofs []Proof) bool {
+	bytes := 0
+	for _, p := range ofNature(proofs, sample.IsCounter) {
+		if p.field(w).Up {
+			bytes += p.Bytes
 		}
 	}
-	return uses
-}
-
-// provesSum reports whether the proofs show that the value of a map is a counter that only rises.
-func provesSum(w *sample.Watched, proofs []Proof) bool {
-	return slices.ContainsFunc(proofs, func(p Proof) bool { return p.Nature == sample.IsCounter && p.field(w).Up })
+	return bytes == w.Value.Bytes
 }
 
 // isSum reports whether an agent would replicate the map with the profile bpftrace.

@@ -22,7 +22,7 @@ func TestBpftrace(t *testing.T) {
 	}{
 		"@x[k] = count()":               {mapwatch.TypePerCPUHash, count, true},
 		"@x = count()":                  {mapwatch.TypePerCPUArray, count, true},
-		"@x = sum(nsecs - @start[tid])": {mapwatch.TypePerCPUHash, usesOf(firstWord, code.StoresOther, code.Reads, code.MayBeTime, code.Accumulates), true},
+		"@x = sum(nsecs - @start[tid])": {mapwatch.TypePerCPUHash, usesOf(firstWord, code.Adds), true},
 		"@x = sum(-1)":                  {mapwatch.TypePerCPUHash, usesOf(firstWord, code.Subtracts), false},
 		"@x = max(n)":                   {mapwatch.TypePerCPUHash, usesOf(firstWord, code.StoresOther, code.Reads), false},
 		"@x[nsecs] = count()":           {mapwatch.TypePerCPUHash, slices.Concat(count, usesOf(code.Member{Key: true, Bytes: 8}, code.StoresClock)), false},

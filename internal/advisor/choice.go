@@ -10,6 +10,11 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
+// A hold, the findings of an agent and the questions of suggest all take their lines from this file.
+
+// notIfCleared goes with each line for a sum.
+const notIfCleared = "A map that its owner clears, as after each report, cannot be summed"
+
 // choice is some lines that answer open proofs.
 type choice struct {
 	purpose string // purpose says when the lines are right. It can begin a sentence.
@@ -31,8 +36,8 @@ func (c choice) lines() string {
 	return text
 }
 
-// decision has the choices for some bytes. A hold ends with any one choice of each decision, and
-// the agent accepts every such combination.
+// decision has the choices for some bytes, of which the last one has the kind same. A hold ends with
+// any one choice of each decision, and the agent accepts every such combination.
 type decision []choice
 
 // sentences returns one sentence for each choice. The further choices of a decision begin with "Or".
@@ -42,14 +47,19 @@ func (h hold) sentences() string {
 	if len(replaced) > 0 {
 		all = append(all, "First remove the line for "+h.names(replaced))
 	}
+	sums := false
 	for _, d := range h.decisions() {
 		for i, c := range d {
+			sums = sums || slices.ContainsFunc(c.fields, func(f schema.Field) bool { return f.Kind == schema.Count && f.Up })
 			text := c.purpose + ", write " + c.lines()
 			if i > 0 {
 				text = "or, " + text
 			}
 			all = append(all, strings.ToUpper(text[:1])+text[1:])
 		}
+	}
+	if sums {
+		all = append(all, notIfCleared)
 	}
 	if varying, _ := partition(h.open, func(p Proof) bool { return p.Varies }); len(varying) > 0 {
 		all = append(all, "If some elements have something else in "+h.names(varying)+", append a condition such as 'when type=1' to that line")
@@ -58,6 +68,11 @@ func (h hold) sentences() string {
 		all = append(all, "Note that "+h.names(ends)+liftable+": "+ownMap)
 	}
 	return strings.Join(all, ". ")
+}
+
+// question returns the sentences for use behind a colon. A choice replaces other lines for its bytes.
+func (h hold) question() string {
+	return "give these bytes the lines of one choice, and no others. " + h.sentences()
 }
 
 // reopenStarts returns the hold without the configured Time fields that may belong to one rate limit
@@ -86,27 +101,90 @@ func (h hold) reopenStarts() (_ hold, replaced []Proof) {
 // decisions returns what the user must decide. Each open proof belongs to one decision.
 func (h hold) decisions() []decision {
 	counters, rest := partition(h.open, func(p Proof) bool { return p.Nature == sample.IsCounter })
+	sequences, counters := partition(counters, func(p Proof) bool { return p.Doubt == sample.Sequence })
+	rivals, rest := partition(rest, func(p Proof) bool { return p.Rivals != "" })
 	translated, rest := partition(rest, h.canTranslate)
-	keys, values := partition(rest, func(p Proof) bool { return p.Key })
+	fixed, values := partition(rest, func(p Proof) bool { return p.Key || p.Unwritten })
 	interfaces := ofNature(translated, sample.IsInterface)
-	starts, times := partition(ofNature(translated, sample.IsTime), func(p Proof) bool { return p.Starts })
+	sure, doubted := partition(ofNature(translated, sample.IsTime), func(p Proof) bool { return p.Doubt == "" })
+	starts, times := partition(sure, func(p Proof) bool { return p.Starts })
 
 	ofCounters := h.limitDecision(starts, counters)
 	if ofCounters == nil {
-		times = ofNature(translated, sample.IsTime)
+		times = sure
 		ofCounters = h.counterDecision(counters)
 	}
-	all := []decision{
-		{{purpose: "for the same moment on each host's clock", fields: h.declared(times)}},
+	all := []decision{h.timeDecision(times)}
+	for _, p := range doubted {
+		all = append(all, h.timeDecision([]Proof{p}))
+	}
+	all = slices.Concat(all, h.rivalDecisions(rivals), []decision{
 		{
 			{purpose: "for the interface of the same name on each host", fields: h.declared(interfaces)},
 			{purpose: "if all hosts number their interfaces alike", fields: h.as(schema.Same, interfaces)},
 		},
 		ofCounters,
-		{h.untranslatedChoice(values)},
-		{{purpose: "no field can translate " + h.names(keys) + ", so do not replicate the map, or if these keys mean the same on all hosts", fields: h.as(schema.Same, keys)}},
+		{
+			h.withPerCPU(choice{purpose: "if each host gives out numbers of its own", fields: h.as(schema.Local, sequences)}),
+			h.withPerCPU(choice{purpose: "for a sequence number that one host at a time raises, and in which the others may lag", fields: h.as(schema.Same, sequences)}),
+		},
+		{
+			h.untranslatedChoice(values),
+			{purpose: "if these bytes mean the same on all hosts, as a seed does", fields: h.as(schema.Same, values)},
+		},
+		{{purpose: "no field can translate " + h.names(fixed) + ", so do not replicate the map, or if these bytes mean the same on all hosts", fields: h.as(schema.Same, fixed)}},
+	})
+	for i := range all {
+		all[i] = slices.DeleteFunc(all[i], func(c choice) bool { return len(c.fields) == 0 || h.freezes(c) })
 	}
-	return slices.DeleteFunc(all, func(d decision) bool { return len(d[0].fields) == 0 })
+	return slices.DeleteFunc(all, func(d decision) bool { return len(d) == 0 })
+}
+
+// freezes reports whether a choice makes bytes local that only an operator or a daemon writes.
+func (h hold) freezes(c choice) bool {
+	return slices.ContainsFunc(h.open, func(p Proof) bool {
+		isLocal := func(f schema.Field) bool { return f.Kind == schema.Local && f.Name == p.field(h.samples).Name }
+		return p.Unwritten && slices.ContainsFunc(c.fields, isLocal)
+	})
+}
+
+// timeDecision returns the choices for times that have the same Doubt.
+func (h hold) timeDecision(times []Proof) decision {
+	if len(times) == 0 {
+		return nil
+	}
+	moment := "for the same moment on each host's clock"
+	other := "if nothing depends on that moment"
+	switch times[0].Doubt {
+	case sample.TimeOfDay, sample.LikelyTimeOfDay:
+		moment = "if programs add a timeout to the clock"
+		other = "if they add the time of the boot, so that it is a time of day"
+	case sample.Duration:
+		moment = "if " + h.names(times) + " is a moment"
+		other = "if it is a duration"
+	case sample.Identifier:
+		other = "if it only serves as an identifier or a seed"
+	}
+	return decision{{purpose: moment, fields: h.declared(times)}, {purpose: other, fields: h.as(schema.Same, times)}}
+}
+
+// rivalDecisions returns a decision for each group of numbers of which one is a moment.
+func (h hold) rivalDecisions(rivals []Proof) (all []decision) {
+	for len(rivals) > 0 {
+		names := append(strings.Fields(rivals[0].Rivals), rivals[0].field(h.samples).Name)
+		var group []Proof
+		group, rivals = partition(rivals, func(p Proof) bool { return slices.Contains(names, p.field(h.samples).Name) })
+		named, others := partition(group, func(p Proof) bool { return sample.NamesTime(p.field(h.samples).Name) })
+		var d decision
+		for _, p := range slices.Concat(named, others) {
+			_, durations := partition(group, func(o Proof) bool { return o == p })
+			if h.canTranslate(p) {
+				d = append(d, choice{purpose: "if " + h.names([]Proof{p}) + " is a moment on this host's clock", fields: append(h.as(schema.Same, durations), p.field(h.samples))})
+			}
+		}
+		all = append(all, append(d, choice{purpose: "if there is no such moment in " + h.names(group), fields: h.as(schema.Same, group)}))
+	}
+	return all
 }
 
 // canTranslate reports whether the map can have the field of a time or an interface.
@@ -130,7 +208,8 @@ func (h hold) untranslatedChoice(values []Proof) choice {
 	return c
 }
 
-// counterDecision offers the sum, if the map can have it for some counter, and each host's own count.
+// counterDecision offers the sum, if the map can have it for some counter, and each host's own count. A
+// counter that programs lower gets no sum: it would keep what a dead host has added, and add up refills.
 func (h hold) counterDecision(counters []Proof) decision {
 	own := h.withPerCPU(choice{purpose: "for each host's own count", fields: h.as(schema.Local, counters)})
 	sum := choice{purpose: "for the sum of all hosts' counts", fields: h.as(schema.Local, counters)}
@@ -140,13 +219,13 @@ func (h hold) counterDecision(counters []Proof) decision {
 	for _, p := range slices.Concat(limits, others) {
 		changed := slices.Clone(sum.fields)
 		changed[slices.Index(counters, p)] = p.field(h.samples)
-		if p.field(h.samples).Kind == schema.Count && !p.Varies && h.canSum(changed) {
+		if p.field(h.samples).Up && !p.Varies && h.canSum(changed) {
 			sum.fields = changed
 			summed++
 		}
 	}
 	if summed == 0 {
-		return decision{own}
+		return decision{own, h.copiedCounts(counters)}
 	}
 	if summed < len(counters) {
 		sum.purpose += " in as many counters as this map can sum"
@@ -154,7 +233,11 @@ func (h hold) counterDecision(counters []Proof) decision {
 	if len(limits) > 0 {
 		sum.purpose += ", as one limit on all hosts needs"
 	}
-	return decision{h.withPerCPU(sum), own}
+	return decision{h.withPerCPU(sum), own, h.copiedCounts(counters)}
+}
+
+func (h hold) copiedCounts(counters []Proof) choice {
+	return h.withPerCPU(choice{purpose: "if only one host at a time counts", fields: h.as(schema.Same, counters)})
 }
 
 // limitDecision returns the choices for times and counters that may be a rate limit, or else nil. The
@@ -192,7 +275,12 @@ func (h hold) limitDecision(starts, counters []Proof) (d decision) {
 		}
 	}
 	plain := choice{purpose: "if the map holds no rate limit", fields: slices.Concat(h.declared(starts), h.as(schema.Local, counters))}
-	return append(d, h.withPerCPU(own), h.withPerCPU(plain))
+	copied := h.timeDecision(starts)[1]
+	if len(counters) > 0 {
+		copied = h.copiedCounts(counters)
+		copied.fields = slices.Concat(h.declared(starts), copied.fields)
+	}
+	return append(d, h.withPerCPU(own), h.withPerCPU(plain), copied)
 }
 
 // windowChoices returns a choice for each time that may start the window of some counters. A map with
@@ -256,7 +344,12 @@ func (h hold) declared(proofs []Proof) (fields []schema.Field) {
 func (h hold) as(kind schema.Kind, proofs []Proof) (fields []schema.Field) {
 	for _, p := range proofs {
 		f := p.field(h.samples)
-		fields = append(fields, schema.Field{Name: f.Name, Kind: kind, Bits: f.Bits, Confirmed: kind == schema.Local && p.Nature != sample.IsCounter})
+		as := schema.Field{Name: f.Name, Kind: kind}
+		if kind == schema.Local {
+			as.Bits = f.Bits
+			as.Confirmed = p.Nature != sample.IsCounter || p.Doubt != ""
+		}
+		fields = append(fields, as)
 	}
 	return fields
 }

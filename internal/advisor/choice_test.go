@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
+	"github.com/mapgossip/mapgossip/internal/field/schema"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
@@ -54,8 +55,14 @@ func wantWaysOut(t *testing.T, name string, m typedMap, c option.MapConfig, uses
 	t.Helper()
 	combinations := []option.MapConfig{c}
 	for _, d := range holdOf(m, c, uses).decisions() {
+		if !slices.ContainsFunc(d[len(d)-1].fields, func(f schema.Field) bool { return f.Kind == schema.Same }) {
+			t.Errorf("%s: the last choice is %s, without the kind same", name, d[len(d)-1].lines())
+		}
 		var longer []option.MapConfig
 		for _, choice := range d {
+			if strings.Contains(choice.lines(), ": count'") {
+				t.Errorf("%s: a choice has a plain count: %s", name, choice.lines())
+			}
 			for _, c := range combinations {
 				longer = append(longer, choice.with(c))
 			}
@@ -84,9 +91,9 @@ func TestChoices(t *testing.T) {
 	const (
 		hash = mapwatch.TypeHash
 		sum  = "'value.n: count up' | "
-		own  = "'value.n: local'"
+		own  = "'value.n: local' | 'value.n: same'"
 		// The choices of a window, apart from the sum.
-		ownWindow = "'value.n: local' and 'value.t: local confirmed' | 'value.t: time' and 'value.n: local'"
+		ownWindow = "'value.n: local' and 'value.t: local confirmed' | 'value.t: time' and 'value.n: local' | 'value.t: time' and 'value.n: same'"
 	)
 	counts := usesOf(firstWord, code.Adds)
 	falls := usesOf(firstWord, code.Adds, code.Subtracts)
@@ -95,6 +102,7 @@ func TestChoices(t *testing.T) {
 	bucket := slices.Concat(usesOf(firstWord, code.StoresOther, code.Reads), starts)
 	flags := []code.Use{{Member: firstWord, Does: code.Adds, InPlace: true, FlagBits: 6}, {Member: firstWord, Does: code.Reads}}
 	milliseconds := []code.Use{{Member: lowerHalf, Does: code.ComparesClock, Unit: code.Unit{By: 1e6}}}
+	rivals := []code.Use{{Member: firstWord, Does: code.MayBeMoment, Unit: code.Unit{By: 1}, From: secondWord}, {Member: secondWord, Does: code.MayBeMoment, Unit: code.Unit{By: 1}, From: firstWord}}
 	of := func(mapType string) typedMap { return mapWith(mapType, "n", "t") }
 	large := of(mapwatch.TypeArray)
 	large.shape.ValueBytes = 2 * mapwatch.InPlaceLimit
@@ -109,25 +117,31 @@ func TestChoices(t *testing.T) {
 		want    string // want has the lines of each choice.
 	}{
 		"a counter":              {m: of(hash), uses: counts, want: sum + own},
-		"without types":          {m: of(hash).untyped(), uses: counts, want: "'value[0:8]: count up' | 'value[0:8]: local'"},
+		"without types":          {m: of(hash).untyped(), uses: counts, want: "'value[0:8]: count up' | 'value[0:8]: local' | 'value[0:8]: same'"},
 		"in an LRU map":          {m: of(mapwatch.TypeLRUHash), uses: counts, want: sum + own},
 		"in an array":            {m: of(mapwatch.TypeArray), uses: counts, want: sum + own},
 		"in large variables":     {m: large, uses: counts, want: own},
 		"in a trie":              {m: of(mapwatch.TypeLPMTrie), uses: counts, want: own},
-		"in a union":             {m: union, uses: counts, want: "'value[0:8]: local'"},
-		"above flags":            {m: of(hash), uses: flags, want: "'value.n: local bits 6-63'"},
+		"in a union":             {m: union, uses: counts, want: "'value[0:8]: local' | 'value[0:8]: same'"},
+		"above flags":            {m: of(hash), uses: flags, want: "'value.n: local bits 6-63' | 'value.n: same'"},
 		"in a part of a map":     {of(hash), option.MapOptions{Only: "key[0:1]=1"}, counts, own},
 		"of each CPU":            {m: of(mapwatch.TypePerCPUHash), uses: counts, want: "'value.n: count up', with the option 'percpu: sum' | " + own},
-		"of each CPU, with sum":  {of(mapwatch.TypePerCPUArray), option.MapOptions{PerCPU: option.PerCPUSum}, counts, sum + own + ", with the option 'percpu: any'"},
-		"that falls":             {m: of(hash), uses: falls, want: "'value.n: count' | " + own},
+		"of each CPU, with sum":  {of(mapwatch.TypePerCPUArray), option.MapOptions{PerCPU: option.PerCPUSum}, counts, sum + "'value.n: local', with the option 'percpu: any' | 'value.n: same', with the option 'percpu: any'"},
+		"that falls":             {m: of(hash), uses: falls, want: own},
 		"that falls in LRU maps": {m: of(mapwatch.TypeLRUHash), uses: falls, want: own},
-		"beside a time":          {m: of(hash), uses: slices.Concat(counts, starts), want: "'value.t: time'; " + sum + own},
+		"beside a time":          {m: of(hash), uses: slices.Concat(counts, starts), want: "'value.t: time' | 'value.t: same'; " + sum + own},
 		"a window":               {m: of(hash), uses: window, want: "'value.n: count since t' | " + ownWindow},
 		"a window in a trie":     {m: of(mapwatch.TypeLPMTrie), uses: window, want: ownWindow},
 		"a window without types": {m: of(hash).untyped(), uses: window, want: "'value[0:8]: count since value[8:16]' | " +
-			"'value[0:8]: local' and 'value[8:16]: local confirmed' | 'value[8:16]: time' and 'value[0:8]: local'"},
-		"a token bucket":          {m: of(hash), uses: bucket, want: "'value.n: local confirmed' and 'value.t: local confirmed' | 'value.t: time'"},
-		"a time that wraps":       {m: of(hash).untyped(), uses: milliseconds, want: "'value[0:4]: local confirmed', with the option 'deletes: newest'"},
+			"'value[0:8]: local' and 'value[8:16]: local confirmed' | 'value[8:16]: time' and 'value[0:8]: local' | 'value[8:16]: time' and 'value[0:8]: same'"},
+		"a token bucket":           {m: of(hash), uses: bucket, want: "'value.n: local confirmed' and 'value.t: local confirmed' | 'value.t: time' | 'value.t: same'"},
+		"a time that wraps":        {m: of(hash).untyped(), uses: append(milliseconds, inserts), want: "'value[0:4]: local confirmed', with the option 'deletes: newest' | 'value[0:4]: same'"},
+		"and only a daemon writes": {m: of(hash).untyped(), uses: milliseconds, want: "'value[0:4]: same'"},
+		"a sequence number":        {m: of(hash), uses: usesOf(firstWord, code.Adds, code.Sends), want: "'value.n: local confirmed' | 'value.n: same'"},
+		"a start and a duration": {m: mapWith(hash, "lasts", "since"), uses: rivals,
+			want: "'value.lasts: same' and 'value.since: time' | 'value.since: same' and 'value.lasts: time' | 'value.lasts: same' and 'value.since: same'"},
+		"an array without types": {m: of(hash).untyped(), uses: []code.Use{{Member: firstWord, Does: code.Subtracts, Stride: 8}},
+			want: "'value[0:8]: local' and 'value[8:16]: local' | 'value[0:8]: same' and 'value[8:16]: same'"},
 		"an interface":            {m: of(hash), uses: usesOf(lowerHalf, code.IsInterface), want: "'value.n: interface' | 'value.n: same'"},
 		"an interface in the key": {m: of(hash), uses: usesOf(wholeKey, code.StoresInterface), want: "'key[0:4]: interface' | 'key[0:4]: same'"},
 		"an array by interface":   {m: of(mapwatch.TypeArray), uses: usesOf(wholeKey, code.StoresInterface), want: "'key[0:4]: same'"},
@@ -154,7 +168,9 @@ func TestSentences(t *testing.T) {
 	f, _ := Hold(m, option.Parse(configOf(m, option.MapOptions{})), Prove(m, "", slices.Concat(usesOf(firstWord, code.Adds), usesOf(secondWord, code.ComparesClock))))
 	const want = "map m is held back, because its programs keep this host's uptime in value.until, and count in value.hits: " +
 		"add lines to its fields on all hosts, and reload. For the same moment on each host's clock, write 'value.until: time'. " +
-		"For the sum of all hosts' counts, write 'value.hits: count up'. Or, for each host's own count, write 'value.hits: local'"
+		"Or, if nothing depends on that moment, write 'value.until: same'. " +
+		"For the sum of all hosts' counts, write 'value.hits: count up'. Or, for each host's own count, write 'value.hits: local'. " +
+		"Or, if only one host at a time counts, write 'value.hits: same'. A map that its owner clears, as after each report, cannot be summed"
 	if f.String() != want {
 		t.Errorf("got\n%s\nwant\n%s", f, want)
 	}
@@ -203,7 +219,7 @@ func randomProgram(dice *rand.Rand) (m typedMap, uses []code.Use) {
 	}
 	patterns := [][]code.Doing{{code.StoresClock}, {code.StoresClock, code.ComparesClock, code.Reads}, {code.StoresEnd, code.StoresOther},
 		{code.ComparesClock}, {code.IsInterface}, {code.StoresInterface, code.StoresOther}, {code.Adds}, {code.Adds, code.Reads},
-		{code.Adds, code.Reads, code.StoresNever}, {code.Subtracts, code.Reads}, {code.StoresOther, code.Reads}, {code.Sends}}
+		{code.Adds, code.Reads, code.StoresNever}, {code.Subtracts, code.Reads}, {code.StoresOther, code.Reads}, {code.Sends}, {code.StoresScaledClock}}
 	for range 1 + dice.IntN(4) {
 		member := code.Member{At: 8 * dice.IntN(4), Bytes: 4 << dice.IntN(2)}
 		if dice.IntN(12) == 0 {

@@ -163,11 +163,11 @@ func (c *candidate) countEverywhere() {
 	falls := sample.Does(c.samples.Uses, code.Subtracts)
 	counts := slices.Clone(c.Advice.Fields)
 	for i, f := range counts {
-		counts[i].Field = schema.Field{Name: f.Name, Kind: schema.Count, Up: !falls}
-		counts[i].Reason = "programs count there, so each host has the sum of all"
+		counts[i].Field = schema.Field{Name: f.Name, Kind: schema.Count, Up: true}
+		counts[i].Reason = "programs count there, so each host has the sum of all. " + notIfCleared
 	}
-	canSum := c.shape.Type == mapwatch.TypePerCPUHash || c.shape.Type == mapwatch.TypeLRUPerCPUHash && !falls
-	if !c.samples.NoCounts && canSum && sample.Fits(c.samples, counts...) {
+	canSum := c.shape.Type == mapwatch.TypePerCPUHash || c.shape.Type == mapwatch.TypeLRUPerCPUHash
+	if !c.samples.NoCounts && canSum && !falls && sample.Fits(c.samples, counts...) {
 		c.Advice.Fields = counts
 	}
 }

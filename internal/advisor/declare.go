@@ -2,6 +2,7 @@ package advisor
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
 	"github.com/mapgossip/mapgossip/internal/field/schema"
@@ -53,8 +54,8 @@ func (c *candidate) hold(proofs []Proof) hold {
 }
 
 // dropFields removes the fields that must not answer a proof: one that the agent refuses in this key,
-// a plain local field for a limit, and the kind same, which only the user may choose. It reports
-// whether there was a field of that kind.
+// a plain local field for a limit, a time that only the doubtful code suggests, and a guess of the kind same.
+// It reports whether there was a field of that kind.
 func (c *candidate) dropFields(p Proof) (hadSame bool) {
 	proved := p.field(c.samples)
 	c.Advice.Fields = slices.DeleteFunc(slices.Clone(c.Advice.Fields), func(f sample.Advised) bool {
@@ -64,9 +65,15 @@ func (c *candidate) dropFields(p Proof) (hadSame bool) {
 		hadSame = hadSame || f.Kind == schema.Same
 		isRefused := p.Key && !option.HasPlainKeys(c.shape)
 		isLocalLimit := isPlainLocal(f.Field) && c.sumsLimit(p)
-		return f.Kind == schema.Same || isRefused || isLocalLimit
+		isGuessedTime := f.Kind == schema.Time && p.Doubt != "" && c.supportOf(f) != sample.Agreed
+		return f.Kind == schema.Same || isRefused || isLocalLimit || isGuessedTime
 	})
 	return hadSame
+}
+
+// supportOf returns how well the sampled values fit a field.
+func (c *candidate) supportOf(f sample.Advised) sample.Support {
+	return sample.Examine(c.samples, sample.Probe(c.samples, f)).Support
 }
 
 func isPlainLocal(f schema.Field) bool {
@@ -78,7 +85,7 @@ func isPlainLocal(f schema.Field) bool {
 // question. It is not if programs lower or reset the counter, compare the part of one CPU, or keep a
 // rate limit beside it. In an LRU map, the agent would undo a daemon's reset.
 func (c *candidate) sumsLimit(p Proof) bool {
-	rises := p.field(c.samples).Up && !p.Restarts && !p.Varies
+	rises := p.field(c.samples).Up && !p.Restarts && !p.Varies && p.Doubt == ""
 	hasRateLimit := c.judgement.Limit.Purpose != sample.Connections
 	isPlainLimit := p.Decides && rises && !hasRateLimit
 	return isPlainLimit && !c.shape.Evicts() && !c.shape.IsPerCPU()
@@ -90,16 +97,28 @@ func (c *candidate) declare(p Proof, doubted bool) {
 	h := c.hold([]Proof{p})
 	f := sample.Advised{Field: h.as(schema.Local, h.open)[0], Sure: true}
 	switch proved := p.field(c.samples); {
+	case p.Doubt == sample.Sequence:
+		f.Field = h.as(schema.Same, h.open)[0]
+		f.Reason = "programs count there, and give out the number"
+		if c.Shared { // Otherwise askUnshared has a question about allocators.
+			c.ask("programs give out the numbers that they count in %s, so %s", proved.Name, c.choicesFor(p))
+		}
+	case p.Doubt == sample.LikelyTimeOfDay:
+		f = sample.Advised{Field: h.as(schema.Same, h.open)[0], Reason: "programs add a setting to the clock wherever they use it, as for a time of day"}
+		c.ask("%s seems to be a time of day, and may be an uptime, so %s", proved.Name, c.choicesFor(p))
+	case p.Doubt == sample.TimeOfDay && h.canTranslate(p) && c.supportOf(sample.Advised{Field: proved}) == sample.Refuted:
+		f.Field = h.as(schema.Same, h.open)[0]
+		f.Reason = "programs add a setting to the clock, and the values are no uptimes, but perhaps times of day"
 	case p.Nature == sample.IsCounter && c.sumsLimit(p) && h.canSum([]schema.Field{proved}):
 		f.Field = proved
-		f.Reason = "programs count there and decide by the number, so it is a limit, which needs the sum of all hosts. For a limit on each host, write 'local'"
+		f.Reason = "programs count there and decide by the number, so it is a limit, which needs the sum of all hosts. For a limit on each host, write 'local'. " + notIfCleared
 	case p.Nature == sample.IsCounter:
 		f.Reason = "programs count there"
 	case h.canTranslate(p):
 		f.Field = proved
 		f.Reason = "programs " + h.describe()
 		f.Sure = !p.Varies
-	case p.Key:
+	case p.Key, p.Unwritten:
 		return
 	default:
 		f.Reason = "programs " + h.describe() + ", in a form that no field can translate"
@@ -115,11 +134,22 @@ func (c *candidate) declare(p Proof, doubted bool) {
 	}
 }
 
+// choicesFor returns the lines that a hold would offer for the bytes of a proof and of its rivals.
+func (c *candidate) choicesFor(p Proof) string {
+	concerned, _ := partition(prove(c.samples, c.shape), func(o Proof) bool {
+		return o.member() == p.member() || slices.Contains(strings.Fields(p.Rivals), o.field(c.samples).Name)
+	})
+	return reopen(c.samples, c.shape, c.MapConfig, concerned).question()
+}
+
 // doubtAbout returns why the field for a proof may be wrong for some elements, and what to do, or "".
 // Such a field would corrupt these elements on other hosts.
 func (c *candidate) doubtAbout(p Proof, f sample.Advised, doubted bool) string {
-	support := sample.Examine(c.samples, sample.Probe(c.samples, f)).Support
+	support := c.supportOf(f)
 	switch isTranslated := f.Kind == schema.Time || f.Kind == schema.Interface; {
+	case f.Kind == schema.Same:
+	case p.Nature == sample.IsTime && p.Doubt != "" && support != sample.Agreed:
+		return "and the values do not settle that, so " + c.choicesFor(p)
 	case isTranslated && (doubted || support < sample.Silent):
 		return "but the values do not look like that. If only some elements have such bytes, append a condition such as 'when type=1' to that line. " +
 			"If none has, write " + sample.Quote(schema.Field{Name: f.Name, Kind: schema.Same})
@@ -152,16 +182,11 @@ func (c *candidate) askLocalLimits() {
 		if !isPlainLocal(f.Field) || !sample.IsLimit(c.samples, f.Field) || isAsked {
 			continue
 		}
-		others := c.MapConfig
-		others.Fields = fieldsText(slices.DeleteFunc(slices.Clone(c.Advice.Fields), func(o sample.Advised) bool { return o.Name == f.Name }), "\n")
-		h := newHold(c.samples, c.shape, option.Parse(others), prove(c.samples, c.shape))
-		question := f.Name + " is a limit, because programs decide by it, and with " + sample.Quote(f.Field) + " each host grants the whole limit"
-		if d := h.counterDecision(ofNature(h.open, sample.IsCounter)); len(d) > 1 {
-			question += ". For one limit on all hosts, write " + d[0].lines()
-		} else {
-			question += ". This map cannot sum it, so divide the limit among the hosts"
+		for _, p := range ofNature(prove(c.samples, c.shape), sample.IsCounter) {
+			if sample.Overlap(c.samples, f.Field, p.field(c.samples)) {
+				c.ask("%s is a limit, because programs decide by it, and with %s each host grants the whole limit. Divide it among the hosts, or %s", f.Name, sample.Quote(f.Field), c.choicesFor(p))
+			}
 		}
-		c.ask("%s", question)
 	}
 }
 

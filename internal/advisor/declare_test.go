@@ -67,7 +67,8 @@ func TestProposalsAreNotHeld(t *testing.T) {
 			isSame := func(f sample.Advised) bool { return f.Kind == schema.Same }
 			withoutSame := p.MapConfig
 			withoutSame.Fields = fieldsText(slices.DeleteFunc(slices.Clone(p.Advice.Fields), isSame), "\n")
-			if _, held := Hold(m, option.Parse(withoutSame), proofs); held {
+			_, others := partition(proofs, func(p Proof) bool { return p.Doubt == sample.Sequence })
+			if _, held := Hold(m, option.Parse(withoutSame), others); held {
 				t.Errorf("seed %d: the kind same answers a proof in %q", seed, p.Fields)
 			}
 			if err := refusal(m, p.MapConfig); err != nil && p.Shared {
@@ -95,9 +96,9 @@ func TestLimitsAreSummedOrAsked(t *testing.T) {
 		"beside a backend":    {mapwatch.TypeHash, slices.Concat(limit, usesOf(secondWord, code.Sends)), true, ""},
 		"in an LRU map":       {mapwatch.TypeLRUHash, limit, false, "'value.used: count up'"},
 		"of each CPU":         {mapwatch.TypePerCPUHash, limit, false, "'value.used: count up', with the option 'percpu: sum'"},
-		"in a trie":           {mapwatch.TypeLPMTrie, limit, false, "divide the limit"},
+		"in a trie":           {mapwatch.TypeLPMTrie, limit, false, "Divide it among the hosts"},
 		"that programs reset": {mapwatch.TypeHash, slices.Concat(limit, usesOf(firstWord, code.StoresNever)), false, "'value.used: count up'"},
-		"of open connections": {mapwatch.TypeHash, slices.Concat(limit, usesOf(firstWord, code.Subtracts)), false, "'value.used: count'"},
+		"of open connections": {mapwatch.TypeHash, slices.Concat(limit, usesOf(firstWord, code.Subtracts)), false, "Divide it among the hosts"},
 	} {
 		for _, elements := range []uint32{0, 6} {
 			m := sampled("m", mapWith(c.mapType, "used", "allowed"), c.uses, elements, grows)

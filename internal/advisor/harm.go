@@ -40,13 +40,13 @@ func (c *candidate) withholdHarmful(life sample.Life) {
 // and counters in the map.
 const manyRules = 10
 
-// keepSettings marks the bytes that never changed as local, in a shared map whose elements a loader
+// keepSettings marks the bytes that never changed as local, in a shared array whose elements a loader
 // has written and programs update in part. Those bytes may be settings of this host, which another
 // host's values must not replace.
 func (c *candidate) keepSettings() {
 	life := c.samples.Life(c.Advice)
 	elementsComeAndGo := c.programsInsert() || life.Born+life.Gone > 0
-	if c.isEmpty() || elementsComeAndGo || !c.samples.ChangesInPlace() {
+	if !c.shape.IsArray() || c.isEmpty() || elementsComeAndGo || !c.samples.ChangesInPlace() {
 		return
 	}
 	settings := c.samples.Unchanged(c.Advice)
@@ -70,6 +70,17 @@ func keepAllSettings(all []*candidate) {
 	for _, c := range all {
 		if c.Shared && len(c.links) == 0 && !slices.ContainsFunc(all, func(o *candidate) bool { return o.keeps(c) }) {
 			c.keepSettings()
+		}
+	}
+}
+
+// shareUnwritten removes the local fields that would keep an operator's changes from the programs.
+func shareUnwritten(all []*candidate) {
+	for _, c := range all {
+		freezes := func(f sample.Advised) bool { return f.Kind == schema.Local && !c.samples.MayBeLocal(f.Field) }
+		if c.samples != nil && slices.ContainsFunc(c.Advice.Fields, freezes) {
+			c.Advice.Fields = slices.DeleteFunc(slices.Clone(c.Advice.Fields), freezes)
+			c.takeFields()
 		}
 	}
 }

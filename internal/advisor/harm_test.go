@@ -118,10 +118,11 @@ func TestProposeSettings(t *testing.T) {
 		"by the code":    {{Member: turn, Does: code.StoresOther, InPlace: true}, {Member: turn, Does: code.Reads}},
 		"by the samples": nil,
 	} {
-		m := sampledMap("services", mapwatch.Shape{KeyBytes: 4, ValueBytes: 16}, func(now time.Duration) (keys, values []byte, n int) {
+		m := sampledMap("services", mapwatch.Shape{Type: mapwatch.TypeArray, MaxEntries: 100, KeyBytes: 4, ValueBytes: 16}, func(now time.Duration) (keys, values []byte, n int) {
 			return []byte{80, 0, 0, 0}, []byte{3, 0, 0, 0, byte(secondOf(now) % 3), 0, 0, 0, 7, 0, 0, 0, 10, 0, 0, 1}, 1
 		})
 		m.samples.Uses = uses
+		m.chosen = true
 		if p := proposeAfter(t, time.Hour, 12, m)["services"]; p.Fields != "value[0:4]: local initial\nvalue[8:16]: local initial" {
 			t.Errorf("%s: shared %v with %q", name, p.Shared, p.Fields)
 		}
@@ -174,8 +175,7 @@ func TestProposeObservedTimeout(t *testing.T) {
 }
 
 // TestProposeRulesWithTimes covers a table of rules in which packets only update a timestamp. A
-// daemon's edit of a rule must reach other hosts, so only the bytes that all rules have in common
-// stay local.
+// daemon's edit of a rule must reach other hosts, also of bytes that all rules have in common.
 func TestProposeRulesWithTimes(t *testing.T) {
 	m := sampledMap("forwards", mapwatch.Shape{KeyBytes: 4, ValueBytes: 20}, func(now time.Duration) (keys, values []byte, n int) {
 		for i := range uint32(manyRules) {
@@ -185,7 +185,7 @@ func TestProposeRulesWithTimes(t *testing.T) {
 		return keys, values, manyRules
 	})
 	m.samples.Uses = []code.Use{refreshes}
-	if p := proposeAfter(t, time.Hour, 12, m)["forwards"]; p.Fields != "value[0:8]: time\nvalue[16:20]: local initial" {
+	if p := proposeAfter(t, time.Hour, 12, m)["forwards"]; p.Fields != "value[0:8]: time" {
 		t.Errorf("shared %v with %q", p.Shared, p.Fields)
 	}
 }

@@ -111,7 +111,7 @@ func (s summarizer) glance(ctx context.Context, o *observation) (uses []code.Use
 	uses, o.codeErr = s.kernel.Uses(ctx, o.idsInCode())
 	o.codeErr = cmp.Or(o.codeErr, context.Cause(ctx))
 	o.codeRead = o.codeErr == nil
-	o.samples.Uses = o.ownUses(uses)
+	o.samples.SetUses(o.ownUses(uses))
 	o.chosen = o.err == nil && !IsScratch(o.shape, o.samples.Uses)
 	return uses
 }

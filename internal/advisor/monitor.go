@@ -40,7 +40,7 @@ func newSamples(m TypedMap, types string) (_ *sample.Watched, err error) {
 	if !option.HasPlainKeys(shape) {
 		key = layout.Layout{Kind: layout.Bytes, Bytes: shape.KeyBytes}
 	}
-	return &sample.Watched{CPUs: shape.CPUs, NoCounts: shape.Type == mapwatch.TypeLPMTrie,
+	return &sample.Watched{CPUs: shape.CPUs, Array: shape.IsArray(), NoCounts: shape.Type == mapwatch.TypeLPMTrie,
 		Key: schema.Type{Bytes: shape.KeyBytes, Layout: key}, Value: schema.Type{Bytes: shape.ValueBytes, Layout: value}}, err
 }
 
@@ -85,7 +85,7 @@ func (s *Sampler) add(keys, values []byte, n int, ago time.Duration) error {
 // field, or a doubtful one. wrong names the fields that are declared as times although programs use
 // them as durations.
 func (s *Sampler) Compare(uses []code.Use) (missing []sample.Advised, wrong []string) {
-	s.samples.Uses = sample.UsesOf(uses, s.ID)
+	s.samples.SetUses(sample.UsesOf(uses, s.ID))
 	if s.add(nil, nil, 0, 0) != nil {
 		return nil, nil
 	}

@@ -50,7 +50,7 @@ func TestProposeNumbers(t *testing.T) {
 		}
 		shared = append(shared, p.MapConfig)
 	}
-	if got, want := shared[0].Fields, "value[0:2]: local initial\nvalue[4:8]: local initial"; got != want {
+	if got, want := shared[0].Fields, "value[0:2]: local initial"; got != want {
 		t.Errorf("the subscribers have fields %q, want %q", got, want)
 	}
 	if got, want := shared[1].Free, "/sys/fs/bpf/nat/subscribers=ntohs(key[4:6]) from value[4:6] to value[6:8] at value[0:2] of value[0:4]"; got != want {

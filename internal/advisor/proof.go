@@ -54,16 +54,17 @@ func IsExempt(c option.Parsed) bool {
 // Prove returns what the uses of one map prove. types has the meaning of option.MapOptions.Types.
 func Prove(m TypedMap, types string, uses []code.Use) []Proof {
 	w, _ := newSamples(m, types) // The agent reports a wrong types file when it binds the map.
-	w.Uses = uses
-	return prove(w, m.Shape())
+	w.SetUses(uses)
+	return slices.DeleteFunc(prove(w, m.Shape()), func(p Proof) bool { return p.Doubt == sample.LikelyTimeOfDay })
 }
 
-// prove is Prove for the types and uses of some samples.
-func prove(w *sample.Watched, shape mapwatch.Shape) (proofs []Proof) {
-	if isAggregation(shape) {
-		w = &sample.Watched{Key: w.Key, Value: w.Value, Uses: asAdditions(w.Uses)}
-	}
-	for _, p := range sample.Prove(w, subjectOf(shape.Name, shape, true, nil)) {
+// prove is Prove for the types and uses of some samples. It includes the bytes that suggest only asks about.
+func prove(w *sample.Watched, shape mapwatch.Shape) []Proof {
+	return asProofs(sample.Prove(w, subjectOf(shape.Name, shape, true, nil)))
+}
+
+func asProofs(all []sample.Proved) (proofs []Proof) {
+	for _, p := range all {
 		line := p.Field.Name + ": " + p.Field.String()
 		proofs = append(proofs, Proof{Key: p.Key, At: p.At, Bytes: p.Bytes, Nature: p.Nature, Line: line, Restarts: p.Restarts, Role: p.Role})
 	}
@@ -110,25 +111,43 @@ type hold struct {
 
 func newHold(w *sample.Watched, shape mapwatch.Shape, c option.Parsed, proofs []Proof) hold {
 	h := hold{samples: w, shape: shape, config: c}
-	h.answered, h.open = partition(proofs, func(p Proof) bool { return IsExempt(c) || sample.Declares(w, c.FieldList, p.member()) })
+	h.answered, h.open = partition(proofs, func(p Proof) bool { return IsExempt(c) || h.isAnswered(p) })
 	return h
+}
+
+// reopen returns a hold in which all of some proofs are open, whatever fields their bytes have.
+func reopen(w *sample.Watched, shape mapwatch.Shape, c option.MapConfig, proofs []Proof) hold {
+	h := hold{samples: w, shape: shape, config: option.Parse(c), open: proofs}
+	h.config.FieldList = slices.DeleteFunc(slices.Clone(h.config.FieldList), func(f schema.Field) bool {
+		return slices.ContainsFunc(proofs, func(p Proof) bool { return sample.Overlap(w, f, p.field(w)) })
+	})
+	return h
+}
+
+// isAnswered reports whether the bytes of a proof have a field, or a rival is declared to be the moment.
+func (h hold) isAnswered(p Proof) bool {
+	declaresRival := func(f schema.Field) bool {
+		isRival := func(name string) bool {
+			return sample.Overlap(h.samples, f, schema.Field{Name: name, Kind: schema.Same})
+		}
+		return f.Kind == schema.Time && slices.ContainsFunc(strings.Fields(p.Rivals), isRival)
+	}
+	return sample.Declares(h.samples, h.config.FieldList, p.member()) || slices.ContainsFunc(h.config.FieldList, declaresRival)
 }
 
 // describe says what programs do with the bytes, in words that follow "programs".
 func (h hold) describe() string {
 	var clauses []string
-	for _, kind := range []struct {
-		nature sample.Nature
-		words  string
-	}{
-		{sample.IsTime, "keep this host's uptime in "},
-		{sample.IsInterface, "keep the index of one of this host's interfaces in "},
-		{sample.IsCounter, "count in "},
-	} {
-		if proofs := ofNature(h.open, kind.nature); len(proofs) > 0 {
-			clauses = append(clauses, kind.words+h.names(proofs))
+	add := func(words string, proofs []Proof) {
+		if len(proofs) > 0 {
+			clauses = append(clauses, words+h.names(proofs))
 		}
 	}
+	times, doubted := partition(ofNature(h.open, sample.IsTime), func(p Proof) bool { return p.Doubt == "" })
+	add("keep this host's uptime in ", times)
+	add("may keep this host's uptime in ", doubted)
+	add("keep the index of one of this host's interfaces in ", ofNature(h.open, sample.IsInterface))
+	add("count in ", ofNature(h.open, sample.IsCounter))
 	return strings.Join(clauses, ", and ")
 }
 

@@ -70,40 +70,41 @@ func TestProve(t *testing.T) {
 		uses []code.Use
 		want string
 	}{
-		"the clock":                 {usesOf(firstWord, code.StoresClock), "value.a: time"},
-		"an end that a tool writes": {usesOf(secondWord, code.ComparesClock), "value.b: time"},
-		"seconds in a longer word":  {inUnit(1e9, usesOf(lowerHalf, code.StoresClock)), "value.a: time s"},
-		"a unit without a name":     {inUnit(1<<20, usesOf(firstWord, code.StoresClock)), "value.a: local"},
-		"two units":                 {inUnit(1e9, usesOf(firstWord, code.StoresClock, code.StoresEnd)), "value.a: local"},
-		"a time that grows":         {usesOf(firstWord, code.Adds, code.ComparesClock), "value.a: time"},
-		"an end by a setting":       {shifted(usesOf(firstWord, code.ComparesClock, code.StoresEnd)), "value.a: time"},
-		"an interface":              {usesOf(lowerHalf, code.IsInterface), "value.a: interface"},
-		"an interface in the key":   {usesOf(wholeKey, code.StoresInterface), "key[0:4]: interface"},
-		"a counter":                 {usesOf(firstWord, code.Adds), "value.a: count up"},
-		"a counter that falls":      {usesOf(firstWord, code.Adds, code.Subtracts), "value.a: count"},
-		"the counter of a window":   {roundFrom(1), "value.a: count up"},
-		"a counter above flags":     {changed(usesOf(firstWord, code.Reads, code.Adds), func(u *code.Use) { u.FlagBits = 6 }), "value.a: local bits 6-63"},
+		"the clock":                   {usesOf(firstWord, code.StoresClock), "value.a: time"},
+		"an end that a tool writes":   {usesOf(secondWord, code.ComparesClock), "value.b: time"},
+		"seconds in a longer word":    {inUnit(1e9, usesOf(lowerHalf, code.StoresClock)), "value.a: time s"},
+		"a unit without a name":       {inUnit(1<<20, usesOf(firstWord, code.StoresClock)), "value.a: local"},
+		"two units":                   {inUnit(1e9, usesOf(firstWord, code.StoresClock, code.StoresEnd)), "value.a: local"},
+		"a time that grows":           {usesOf(firstWord, code.Adds, code.ComparesClock), "value.a: time"},
+		"an end by a setting":         {shifted(usesOf(firstWord, code.ComparesClock, code.StoresEnd)), "value.a: time"},
+		"an interface":                {usesOf(lowerHalf, code.IsInterface), "value.a: interface"},
+		"an interface in the key":     {usesOf(wholeKey, code.StoresInterface), "key[0:4]: interface"},
+		"a counter":                   {usesOf(firstWord, code.Adds), "value.a: count up"},
+		"a counter that falls":        {usesOf(firstWord, code.Adds, code.Subtracts), "value.a: count"},
+		"the counter of a window":     {roundFrom(1), "value.a: count up"},
+		"a counter above flags":       {changed(usesOf(firstWord, code.Reads, code.Adds), func(u *code.Use) { u.FlagBits = 6 }), "value.a: local bits 6-63"},
+		"a duration":                  {usesOf(firstWord, code.IsDuration, code.ComparesClock), "value.a: time or duration"},
+		"a timeout that grows":        {usesOf(firstWord, code.IsDuration, code.Adds), "value.a: count up"},
+		"the time of day":             {slices.Concat(shifted(usesOf(firstWord, code.StoresEnd)), shifted(usesOf(firstWord, code.ComparesClock))), "value.a: time or time of day"},
+		"a seed":                      {usesOf(lowerHalf, code.StoresClock, code.Reads), "value.a: time or identifier"},
+		"an identifier":               {usesOf(firstWord, code.StoresClock, code.Sends), "value.a: time or identifier"},
+		"a sequence number":           {usesOf(firstWord, code.Adds, code.Sends), "value.a: count up or sequence"},
+		"a port counter":              {roundFrom(1024), "value.a: count up or sequence"},
+		"a subscriber's port counter": {usesOf(firstWord, code.Adds, code.GoesBetween), "value.a: count up or sequence"},
+		"a counter for keys":          {usesOf(firstWord, code.Adds, code.MakesKeys), "value.a: count up or sequence"},
+		"a step of two bytes":         {usesOf(code.Member{Bytes: 2}, code.Adds), "value.a: count up"},
 
-		"names alone":                 {usesOf(firstWord, code.StoresOther, code.Reads), ""},
-		"hints":                       {usesOf(firstWord, code.MayBeTime, code.StoresUnknown, code.Escapes), ""},
-		"a duration":                  {usesOf(firstWord, code.IsDuration, code.ComparesClock), ""},
-		"a timeout that grows":        {usesOf(firstWord, code.IsDuration, code.Adds), ""},
-		"the time of day":             {slices.Concat(shifted(usesOf(firstWord, code.StoresEnd)), shifted(usesOf(firstWord, code.ComparesClock))), ""},
-		"a seed":                      {usesOf(lowerHalf, code.StoresClock, code.Reads), ""},
-		"an identifier":               {usesOf(firstWord, code.StoresClock, code.Sends), ""},
-		"a sequence number":           {usesOf(firstWord, code.Adds, code.Sends), ""},
-		"a port counter":              {roundFrom(1024), ""},
-		"a subscriber's port counter": {usesOf(firstWord, code.Adds, code.GoesBetween), ""},
-		"a counter for keys":          {usesOf(firstWord, code.Adds, code.MakesKeys), ""},
-		"a step of two bytes":         {usesOf(code.Member{Bytes: 2}, code.Adds), ""},
-		"offsets that are not known":  {usesOf(whole, code.ComparesClock, code.IsInterface, code.Adds), ""},
-		"one of two interfaces":       {usesOf(firstWord, code.IsInterface), ""},
-		"bytes behind the value":      {usesOf(code.Member{At: 16, Bytes: 8}, code.StoresClock), ""},
+		"names alone":                {usesOf(firstWord, code.StoresOther, code.Reads), ""},
+		"a time of day by both uses": {append(shifted(usesOf(firstWord, code.StoresEnd)), usesOf(firstWord, code.KeepsShift)...), ""},
+		"hints":                      {usesOf(firstWord, code.MayBeTime, code.StoresUnknown, code.Escapes), ""},
+		"offsets that are not known": {usesOf(whole, code.ComparesClock, code.IsInterface, code.Adds), ""},
+		"one of two interfaces":      {usesOf(firstWord, code.IsInterface), ""},
+		"bytes behind the value":     {usesOf(code.Member{At: 16, Bytes: 8}, code.StoresClock), ""},
 	} {
 		var lines []string
 		proofs := Prove(mapWith(mapwatch.TypeHash, "a", "b"), "", c.uses)
 		for _, p := range proofs {
-			lines = append(lines, p.Line)
+			lines = append(lines, strings.TrimSuffix(p.Line+" or "+string(p.Doubt), " or "))
 		}
 		if got := strings.Join(lines, ", "); got != c.want {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
@@ -133,7 +134,7 @@ func TestHoldEnds(t *testing.T) {
 		{Profile: "xdp-filter"}:                     false,
 	} {
 		f, held := Hold(m, option.Parse(option.MapConfig{Name: "bans", MapOptions: options}), proofs)
-		if held != want || held && !regexp.MustCompile(`^map bans is held back.*'value.until: time'$`).MatchString(f.String()) {
+		if held != want || held && !regexp.MustCompile(`^map bans is held back.*'value.until: time'.*'value.until: same'$`).MatchString(f.String()) {
 			t.Errorf("with %q%s, held is %v: %s", options.Fields, options.Profile, held, f)
 		}
 	}
@@ -143,7 +144,7 @@ func TestHoldEnds(t *testing.T) {
 // does not know the line.
 func TestSavedProofs(t *testing.T) {
 	m := mapWith(mapwatch.TypeHash, "tokens", "refilled")
-	proofs := Prove(m, "", usesOf(secondWord, code.StoresClock, code.ComparesClock))
+	proofs := Prove(m, "", append(usesOf(secondWord, code.StoresClock, code.ComparesClock), inserts))
 	text, err := json.Marshal(proofs)
 	const want = `[{"at":8,"bytes":8,"nature":"time","line":"value.refilled: time","decides":true,"starts":true,"tokens":"value.tokens"}]`
 	if err != nil || string(text) != want {

@@ -1,13 +1,13 @@
 package advisor
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
 	"github.com/mapgossip/mapgossip/internal/field/schema"
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/text/phrase"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/status"
 )
@@ -24,8 +24,8 @@ func (s *Sampler) Judge(name string, shape mapwatch.Shape, codeRead bool) sample
 
 // PurposeFinding returns the advice for a replicated map whose counters or tokens have no field. The
 // finding has no severity, because it is a guess.
-func PurposeFinding(j sample.Judgement, c option.MapConfig, shape mapwatch.Shape) (f status.Finding, has bool) {
-	f, has = adviceFor(shown(j), c, shape)
+func (s *Sampler) PurposeFinding(j sample.Judgement, c option.MapConfig, shape mapwatch.Shape) (f status.Finding, has bool) {
+	f, has = adviceFor(s.samples, shown(j), c, shape)
 	f.Evidence = "map " + c.Name + ": " + f.Evidence
 	return f, has
 }
@@ -39,6 +39,8 @@ func shown(j sample.Judgement) sample.Judgement {
 	return j
 }
 
+const countsGetLost = "Without a field, hosts overwrite each other's counts, and counting can undo a delete"
+
 // The warning about a ban that shares its value with a counter has these two parts.
 const (
 	liftable = " seems to be the end of a ban, beside the counter that leads to it. A packet on another host can rewrite the value, and so lift the ban"
@@ -47,19 +49,18 @@ const (
 
 // adviceFor returns the advice that follows from a judgement, for a reader who knows which map is
 // meant. A rate limit comes before plain counters, which are named once the limit has its fields.
-func adviceFor(j sample.Judgement, c option.MapConfig, shape mapwatch.Shape) (f status.Finding, has bool) {
+func adviceFor(w *sample.Watched, j sample.Judgement, c option.MapConfig, shape mapwatch.Shape) (f status.Finding, has bool) {
 	f = status.Finding{Map: c.Name, Code: status.CodeQuestion}
 	switch {
-	case j.Limit.Purpose == sample.Windows && option.HasCopies(c):
-		f.Evidence, _ = j.Limit.Explain()
-		f.Remedy = "'count since', for one limit on all hosts, needs a single hash map or array. Make the counter and " + j.Limit.Times[0] + " local"
 	case j.Limit.Purpose != sample.Connections:
-		f.Evidence, f.Remedy = j.Limit.Explain()
-		if j.Limit.Purpose == sample.Windows && c.PerCPU != "" {
-			f.Remedy += ". A per-CPU map also needs 'percpu: sum'"
-		}
-	case len(j.Counters) > 0:
-		f.Evidence, f.Remedy = counterChoice(j, c, shape)
+		f.Evidence = j.Limit.Evidence()
+	case len(j.Counters) == 1:
+		f.Evidence = j.Counters[0] + " seems to be a counter. " + countsGetLost
+	case len(j.Counters) > 1:
+		f.Evidence = phrase.Some(j.Counters) + " seem to be counters. " + countsGetLost
+	}
+	if f.Evidence != "" {
+		f.Remedy = reopen(w, shape, c, asProofs(sample.Guess(w, j))).question()
 	}
 	switch {
 	case j.Ban != "" && f.Evidence == "":
@@ -71,39 +72,12 @@ func adviceFor(j sample.Judgement, c option.MapConfig, shape mapwatch.Shape) (f 
 	return f, f.Evidence != ""
 }
 
-// counterChoice returns the evidence and the remedy for the counters of a judgement.
-func counterChoice(j sample.Judgement, c option.MapConfig, shape mapwatch.Shape) (evidence, remedy string) {
-	names := j.Counters
-	evidence = names[0] + " seems to be a counter"
-	if last := len(names) - 1; last > 0 {
-		evidence = strings.Join(names[:last], ", ") + " and " + names[last] + " seem to be counters"
-	}
-	evidence += ". Without a field, hosts overwrite each other's counts, and counting can undo a delete"
-	sum := sample.Quote(schema.Field{Name: names[0], Kind: schema.Count, Up: true})
-	own := sample.Quote(schema.Field{Name: names[0], Kind: schema.Local})
-	if c.PerCPU != "" {
-		sum += " and 'percpu: sum'"
-	}
-	remedy = fmt.Sprintf("write %s for the cluster's sum, as a quota needs, or %s for each host's own count", sum, own)
-	switch {
-	case shape.Type == mapwatch.TypeLPMTrie || option.HasCopies(c):
-		remedy = fmt.Sprintf("write %s for each host's own count; 'count up', for the cluster's sum, needs a single hash map or array", own)
-	case j.Start != "":
-		window := sample.Limit{Purpose: sample.Windows, Numbers: names[:1], Times: []string{j.Start}}
-		remedy = fmt.Sprintf("if a rate limit resets it with each new %[1]s, write %[2]s, and no field for %[1]s. Otherwise %[3]s", j.Start, sample.Quote(window.Fields()...), remedy)
-	}
-	if len(names) > 1 {
-		remedy += ", and choose likewise for each counter"
-	}
-	return evidence, remedy
-}
-
 // proposeQuota declares the counters of a quota as sums. In an LRU map they stay with each host until
 // the user decides, because a daemon's reset looks like an eviction there, and would be undone.
 func (c *candidate) proposeQuota() {
 	isLRU := c.shape.Type == mapwatch.TypeLRUHash || c.shape.Type == mapwatch.TypeLRUPerCPUHash
 	for _, name := range c.judgement.Counters {
-		f := sample.Advised{Field: schema.Field{Name: name, Kind: schema.Count, Up: true}, Reason: "programs count there and decide by the number, as by a quota"}
+		f := sample.Advised{Field: schema.Field{Name: name, Kind: schema.Count, Up: true}, Reason: "programs count there and decide by the number, as by a quota. " + notIfCleared}
 		if isLRU || c.samples.NoCounts || !sample.Fits(c.samples, f) {
 			f.Field = schema.Field{Name: name, Kind: schema.Local}
 		}
@@ -144,7 +118,7 @@ func (c *candidate) askLimit() {
 	if j.Limit.Purpose == sample.Windows && j.Limit.Sure && j.Ban == "" {
 		return
 	}
-	advice, _ := adviceFor(j, c.MapConfig, c.shape)
+	advice, _ := adviceFor(c.samples, j, c.MapConfig, c.shape)
 	c.ask("in this map, %s", advice)
 }
 
@@ -165,7 +139,7 @@ func (c *candidate) askCounters() {
 		j.Limit = sample.Limit{}
 		j.Ban = ""
 	}
-	advice, has := adviceFor(j, c.MapConfig, c.shape)
+	advice, has := adviceFor(c.samples, j, c.MapConfig, c.shape)
 	isForCounting := j.Purpose == sample.Counting || j.Purpose == sample.Quota || j.Ban != ""
 	switch {
 	case !has:

@@ -22,14 +22,16 @@ func TestUndeclaredCounters(t *testing.T) {
 		options option.MapOptions
 		says    string
 	}{
-		"hash":     {mapType: mapwatch.TypeHash, says: sum + " for the cluster's sum"},
-		"per-CPU":  {mapwatch.TypePerCPUHash, option.MapOptions{PerCPU: option.PerCPUAny}, sum + " and 'percpu: sum'"},
-		"LRU":      {mapType: mapwatch.TypeLRUHash, says: sum + " for the cluster's sum"},
+		"hash":     {mapType: mapwatch.TypeHash, says: "For the sum of all hosts' counts, write " + sum},
+		"per-CPU":  {mapwatch.TypePerCPUHash, option.MapOptions{PerCPU: option.PerCPUAny}, "with the option 'percpu: sum'"},
+		"LRU":      {mapType: mapwatch.TypeLRUHash, says: "For the sum of all hosts' counts, write " + sum},
 		"LPM trie": {mapType: mapwatch.TypeLPMTrie},
 		"into":     {mapType: mapwatch.TypeHash, options: option.MapOptions{Into: "id:2"}},
 	} {
 		j := sample.Judgement{Purpose: sample.Counting, Counters: []string{"value.a", "value.b"}}
-		f, _ := PurposeFinding(j, option.MapConfig{Name: "m", MapOptions: c.options}, mapwatch.Shape{Type: c.mapType})
+		m := mapWith(c.mapType, "a", "b")
+		config := option.MapConfig{Name: "m", MapOptions: c.options}
+		f, _ := NewSampler(m, 1, option.Parse(config), nil).PurposeFinding(j, config, m.shape)
 		if text := f.String(); f.Severity != 0 || !strings.HasPrefix(text, "map m: value.a and value.b seem") ||
 			!strings.Contains(text, own) || !strings.Contains(text, c.says) || strings.Contains(text, sum) != (c.says != "") {
 			t.Errorf("%s: %+v", name, f)
@@ -63,7 +65,7 @@ func TestProposeCounters(t *testing.T) {
 		"a connection": {clientsOf("m", func(now time.Duration) []uint64 { return []uint64{uint64(now), packets(now)} },
 			inserts, refreshes, useOf(8, code.Adds)), false},
 	} {
-		const offer = ": count up' for the cluster's sum"
+		const offer = ": count up'. Or, for each host's own count"
 		p := proposeAfter(t, time.Hour, 12, c.m)["m"]
 		if strings.Contains(strings.Join(p.Questions, "\n"), offer) != c.question || strings.Contains(p.Because["fields"], offer) == c.question {
 			t.Errorf("%s: fields %q, because %q, questions %q", name, p.Fields, p.Because["fields"], p.Questions)
@@ -162,12 +164,12 @@ func TestProposePurposes(t *testing.T) {
 	}
 }
 
-// TestProposeQuotaThatCountsDown checks that a counter which programs lower is offered a plain count.
-// With "count up", each subtraction would be a reset.
+// TestProposeQuotaThatCountsDown checks that a counter which programs lower is offered no sum. With
+// "count up", each subtraction would be a reset, and with "count", two refills would add up.
 func TestProposeQuotaThatCountsDown(t *testing.T) {
 	left := func(time.Duration) []uint64 { return []uint64{9000} }
 	p := proposeAfter(t, time.Hour, 12, clientsOf("quota", left, usesOf(firstWord, code.Subtracts, code.Reads)...))["quota"]
-	if text := p.Fields + strings.Join(p.Questions, "\n"); !strings.Contains(text, ": count'") || strings.Contains(text, "count up") {
+	if text := p.Fields + strings.Join(p.Questions, "\n"); !strings.Contains(text, ": local'") || strings.Contains(text, ": count") {
 		t.Errorf("fields %q, questions %q", p.Fields, p.Questions)
 	}
 }

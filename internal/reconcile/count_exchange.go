@@ -40,6 +40,8 @@ type Counting struct {
 	// LocalDeletes says that this host's deletes are not replicated. A fall of a rising counter is then
 	// no reset, because a program may have deleted the element and created it again.
 	LocalDeletes bool
+	// Signed says that programs may add negative numbers to rising counters, see looksReset.
+	Signed bool
 	// Idle says that the map holds connections, and that this host has shown no traffic. See Exchanged.
 	Idle bool
 	// Exchanged is the boot time at which the kernel finished the latest operations of Counts.Due.
@@ -310,7 +312,7 @@ func (c *Counts) resolve(op mapwatch.TallyOp, element *mapwatch.TallyMismatch, h
 			}
 			had := how.fit(i, element.Others[i]+op.Own[i])
 			added[i] = found - had
-			if how.rises(i) && found < had {
+			if how.rises(i) && how.looksReset(found, had) {
 				reset = element.Found
 			}
 		}
@@ -358,6 +360,16 @@ func (c *Counts) resolve(op mapwatch.TallyOp, element *mapwatch.TallyMismatch, h
 	op.Err = nil
 	c.retries = append(c.retries, op)
 	return true
+}
+
+// looksReset reports whether a rising counter was set to zero since it had a number. A Signed one may
+// also have got a negative number, so the history with the smaller addition counts.
+func (how *Counting) looksReset(found, had uint64) bool {
+	if !how.Signed {
+		return found < had
+	}
+	magnitude := func(n uint64) uint64 { return min(n, -n) }
+	return found < had && magnitude(found) < magnitude(found-had)
 }
 
 // renewShare gives this host's share a new version after a counter was declared again. A host that was

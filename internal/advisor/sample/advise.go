@@ -64,10 +64,6 @@ func (w *Watched) Advise() Advice {
 	// Only Judge knows enough about the map to make the timestamps of a token bucket local.
 	limit.Sure = limit.Sure && limit.Purpose == Windows
 	limit.revise(w, &a)
-	if limit.Purpose != Connections && !limit.Sure {
-		evidence, remedy := limit.Explain()
-		a.Doubts = append(a.Doubts, evidence+": "+remedy)
-	}
 	return a
 }
 

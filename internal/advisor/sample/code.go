@@ -33,6 +33,23 @@ func isClock(u code.Use) bool {
 	return u.Does == code.StoresClock || u.Does == code.StoresEnd || u.Does == code.ComparesClock
 }
 
+// mayBeClock reports whether a use has to do with the clock, and shows no moment with a unit.
+func mayBeClock(u code.Use) bool {
+	return u.Does == code.MayBeTime || u.Does == code.MayBeMoment || u.Does == code.StoresScaledClock
+}
+
+// MayBeLocal reports whether the bytes of a field may be offered as local. In a hash map or a trie,
+// bytes that no program writes are rules, and an operator's change of them would reach no host.
+func (w *Watched) MayBeLocal(f schema.Field) bool { return w.mayBeLocal(w.locate(f)) }
+
+func (w *Watched) mayBeLocal(m code.Member) bool {
+	writes := func(u code.Use) bool {
+		isUnclearStore := u.Does == code.StoresUnknown || (u.Does == code.MayBeTime && u.InPlace)
+		return overlaps(u.Member, m) && (u.Does.Writes() || isUnclearStore)
+	}
+	return w.Array || len(w.Uses) == 0 || Inserts(w.Uses) || slices.ContainsFunc(w.Uses, writes)
+}
+
 func isIndex(u code.Use) bool { return u.Does == code.StoresInterface || u.Does == code.IsInterface }
 
 // evidence collects the uses of a word.

@@ -54,7 +54,7 @@ func TestAdviseUses(t *testing.T) {
 		}
 		w.Uses = test.uses
 		got := w.Advise()
-		if doubts := strings.Join(got.Doubts, "\n"); got.text() != test.want || !strings.HasPrefix(doubts, test.doubt) || test.doubt == "" && doubts != "" {
+		if doubts := doubtsOf(w, got); got.text() != test.want || !strings.HasPrefix(doubts, test.doubt) || test.doubt == "" && doubts != "" {
 			t.Errorf("%s: advice %q and doubts %q, want %q and %q", name, got.text(), doubts, test.want, test.doubt)
 		}
 		if len(got.Fields) > 0 && got.Fields[0].Sure != test.sure {

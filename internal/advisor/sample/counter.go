@@ -125,7 +125,7 @@ func (w *Watched) onlyGrows(of word) bool {
 func bearsOnGrowth(does code.Doing) bool {
 	switch does {
 	case code.Reads, code.Sends, code.IsInterface, code.Escapes, code.TakesPort, code.MakesKeys,
-		code.MayBeTime, code.StoresUnknown, code.Accumulates:
+		code.MayBeTime, code.StoresUnknown:
 		return false
 	}
 	return true

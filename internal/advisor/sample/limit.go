@@ -30,7 +30,7 @@ func (w *Watched) findLimit(times []word, taken, declared byteSet) Limit {
 		return slices.ContainsFunc(times, func(t word) bool { return schema.Overlap(t.at, t.bytes, of.at, of.bytes) })
 	}
 	numbers := slices.DeleteFunc(words("value", w.Value), func(of word) bool {
-		return of.number.Kind != layout.Int || isTime(of) || declared.hasAny(of.at, of.bytes)
+		return of.number.Kind != layout.Int || isTime(of) || declared.hasAny(of.at, of.bytes) || !w.mayBeLocal(of.member())
 	})
 	wide := slices.DeleteFunc(slices.Clone(numbers), func(of word) bool {
 		isUntypedPair := of.bytes == 8 && !w.Value.Layout.Known()
@@ -145,29 +145,21 @@ func (l Limit) Covers(w *Watched, name string) bool {
 	})
 }
 
-// Explain returns what was seen of the limit, and what the user should do. l must have a Purpose.
-func (l Limit) Explain() (evidence, remedy string) {
-	numbers := strings.Join(l.Numbers, " and ")
-	if l.Purpose == Windows {
-		lines := Quote(l.Fields()...)
-		if l.Sure {
-			return fmt.Sprintf("%s is reset with each new %s, like the counter of a rate limit's window", numbers, l.Times[0]),
-				fmt.Sprintf("write %s for one limit on all hosts, and no field for %s", lines, l.Times[0])
-		}
-		return numbers + " may be the counter of a rate limit, because programs increment and reset it",
-			fmt.Sprintf("if %[1]s starts that limit's window, write %[2]s, and no field for %[1]s", l.Times[0], lines)
-	}
+// Evidence returns what was seen of the limit. l must have a Purpose.
+func (l Limit) Evidence() string {
 	const unshareable = ". Hosts cannot share a token bucket, because they overwrite each other's tokens"
-	remedy = "write " + Quote(l.Fields()...) + ", and divide the rate among the hosts. " +
-		"If an empty bucket leads to a ban, keep the bans in a map of their own, and share that map"
+	numbers := strings.Join(l.Numbers, " and ")
 	switch {
+	case l.Purpose == Windows && l.Sure:
+		return fmt.Sprintf("%s is reset with each new %s, like the counter of a rate limit's window", numbers, l.Times[0])
+	case l.Purpose == Windows:
+		return numbers + " may be the counter of a rate limit, because programs increment and reset it"
 	case l.Sure:
-		return numbers + " seems to be the tokens of a rate limit" + unshareable, remedy
-	case l.swings: // A window that is shorter than the time between two samples looks the same.
-		return numbers + " goes up and down" + unshareable,
-			fmt.Sprintf("if it counts in a window that %s starts, write %s. If it holds tokens, %s", l.Times[0], Quote(l.windowFields()...), remedy)
+		return numbers + " seems to be the tokens of a rate limit" + unshareable
+	case l.swings:
+		return numbers + " goes up and down" + unshareable
 	}
-	return numbers + " may be the tokens of a rate limit" + unshareable, "if a limit decides by it, " + remedy
+	return numbers + " may be the tokens of a rate limit" + unshareable
 }
 
 // Quote returns fields as lines of the configuration, each in quotes, for use in a sentence.

@@ -62,7 +62,7 @@ func TestAdviseLimits(t *testing.T) {
 			next = now + 700*time.Millisecond
 		}
 		got := w.Advise()
-		if doubts := strings.Join(got.Doubts, "\n"); got.text() != c.want || !strings.HasPrefix(doubts, c.doubt) || c.doubt == "" && doubts != "" {
+		if doubts := doubtsOf(w, got); got.text() != c.want || !strings.HasPrefix(doubts, c.doubt) || c.doubt == "" && doubts != "" {
 			t.Errorf("%s: advice %q and doubts %q, want %q and %q", c.name, got.text(), doubts, c.want, c.doubt)
 		}
 	}
@@ -131,4 +131,12 @@ func TestJudgeLongWindow(t *testing.T) {
 			t.Errorf("%s: %+v, want the purpose %d", name, got, c.want)
 		}
 	}
+}
+
+// doubtsOf returns the doubts of some advice, and the evidence for a limit that is not sure.
+func doubtsOf(w *Watched, a Advice) string {
+	if limit := Judge(w, Subject{}).Limit; limit.Purpose != Connections && !limit.Sure {
+		a.Doubts = append(a.Doubts, limit.Evidence())
+	}
+	return strings.Join(a.Doubts, "\n")
 }

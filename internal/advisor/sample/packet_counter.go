@@ -80,7 +80,7 @@ func (w *Watched) refutesCounter(of word, t evidence) bool {
 	inWindow := t.resets && t.counts && slices.ContainsFunc(w.Uses, isClock)
 	falls := t.subtracts || overwritten || inWindow
 	hasOtherUse := t.sent || w.hasOtherPurpose(of.at, of.bytes)
-	hasOtherName := namesTime(of.name) || strings.HasPrefix(strings.ToLower(memberName(of.name)), "ref")
+	hasOtherName := NamesTime(of.name) || strings.HasPrefix(strings.ToLower(memberName(of.name)), "ref")
 	return falls || hasOtherUse || hasOtherName
 }
 

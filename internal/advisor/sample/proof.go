@@ -3,10 +3,8 @@ package sample
 import (
 	"cmp"
 	"fmt"
-	"math"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/mapgossip/mapgossip/internal/field/schema"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
@@ -51,20 +49,42 @@ type Role struct {
 	Tokens string `json:"tokens,omitempty"`
 	// EndsBan is true for a time that seems to end a ban, beside the counter that leads to the ban.
 	EndsBan bool `json:"ends_ban,omitempty"`
+	// Unwritten is true for bytes that must not be offered as local, see Watched.MayBeLocal.
+	Unwritten bool `json:"unwritten,omitempty"`
+	// Doubt says what else the bytes may be.
+	Doubt Doubt `json:"doubt,omitempty"`
+	// Rivals names the numbers that may be the moment instead, separated by spaces.
+	Rivals string `json:"rivals,omitempty"`
 }
+
+// Doubt is something that means the same on all hosts, and that the code does not tell from a Nature.
+// An agent saves these words in its state directory.
+type Doubt string
+
+const (
+	TimeOfDay Doubt = "time of day" // Programs add a setting to the clock, which may be the time of the boot.
+	// LikelyTimeOfDay holds no map back: programs add the same setting when they store the clock, and when they compare it.
+	LikelyTimeOfDay Doubt = "likely time of day"
+	Duration        Doubt = "duration"   // Programs add the number to another one, and compare the sum with the clock.
+	Identifier      Doubt = "identifier" // Programs take the clock for a seed, a cookie or a first sequence number.
+	Sequence        Doubt = "sequence"   // Programs put the counter into packets or keys, so no sum is meant.
+)
 
 // Prove returns the bytes that w.Uses prove to be a time, an interface or a counter, in the order
 // of the key and the value. The results do not overlap.
 func Prove(w *Watched, s Subject) (all []Proved) {
-	w = &Watched{Key: w.Key, Value: w.Value, Uses: w.Uses} // No sample must have an influence.
+	w = &Watched{Key: w.Key, Value: w.Value, Array: w.Array, Uses: w.Uses} // No sample must have an influence.
 	uses := slices.DeleteFunc(slices.Clone(w.Uses), func(u code.Use) bool { return !w.isNumber(u) })
 	// A whole number comes before its parts. In a union, a time or an interface comes before a counter.
 	slices.SortStableFunc(uses, func(a, b code.Use) int {
 		rank := func(u code.Use) int {
-			if isClock(u) || isIndex(u) {
+			switch {
+			case isClock(u), isIndex(u):
 				return 0
+			case mayBeClock(u):
+				return 1
 			}
-			return 1
+			return 2
 		}
 		return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(b.Bytes, a.Bytes))
 	})
@@ -81,22 +101,22 @@ func Prove(w *Watched, s Subject) (all []Proved) {
 	return all
 }
 
-// isNumber reports whether a use is of one number in the map. If the reader does not know the offset
-// of an access, it reports the whole value, which proves nothing about any byte.
+// isNumber reports whether a use is of one number in the map, or of an array of such.
 func (w *Watched) isNumber(u code.Use) bool {
 	size := w.Value.Bytes
 	if u.Key {
 		size = w.Key.Bytes
 	}
 	switch {
-	case u.Bytes < 2, u.Bytes > 8, u.At < 0, u.At+u.Bytes > size:
+	case u.At < 0, u.At+u.Bytes > size:
+		return false
+	case u.Stride > 0:
+	case u.Bytes > 8 && u.Unit.By > 0:
 		return false
 	case u.Key:
 		return true
 	case u.Does == code.IsInterface && u.Bytes > 4:
 		return false
-	case u.Does == code.ComparesClock && u.Bytes == size && w.Value.Layout.Kind == layout.Array:
-		return w.Value.Layout.Count == 1
 	}
 	return !w.isPadding(u.Member)
 }
@@ -109,18 +129,24 @@ func (w *Watched) prove(u code.Use) (p Proved, proved bool) {
 	p.Member = code.Member{Key: u.Key, At: of.at, Bytes: of.bytes}
 	p.Decides = t.reads || len(t.compares) > 0
 	p.Varies = InUnion(w, p.Member)
+	p.Unwritten = !w.mayBeLocal(p.Member)
 	switch {
-	case isClock(u) && w.isMoment(u, t):
+	case isClock(u), u.Does == code.MayBeMoment, u.Does == code.StoresScaledClock:
 		p.Nature = IsTime
-		p.Field = timeField(of, t)
+		p.Field = timeField(of, u, t)
 		p.Varies = p.Varies || t.others
+		p.Doubt = w.doubtTime(u, t)
+		p.Rivals = w.rivalsOf(u.Member)
 	case isIndex(u):
 		p.Nature = IsInterface
 		p.Field = schema.Field{Name: of.name, Kind: schema.Interface}
 		mayHoldOtherNumber := t.others && !u.Key && !t.index
 		p.Varies = p.Varies || mayHoldOtherNumber
-	case w.counts(u, t):
+	case !u.Key && u.Does.Counts():
 		p.Nature = IsCounter
+		if t.sent || w.allocates(u.Member) {
+			p.Doubt = Sequence
+		}
 		p.Field = schema.Field{Name: of.name, Kind: schema.Count, Up: !t.subtracts}
 		// If programs add to a copy of the element, the code does not show their resets.
 		p.Restarts = t.resets || !w.addsInPlace(used)
@@ -138,6 +164,9 @@ func (w *Watched) prove(u code.Use) (p Proved, proved bool) {
 // can name that member. Otherwise it returns the bytes themselves.
 func (w *Watched) numberAround(m code.Member) word {
 	name := w.suspect(m, schema.Same, "").Name
+	if array, found := arrayName("value", w.Value.Layout, m, 0); found {
+		name = array
+	}
 	found := w.locate(schema.Field{Name: name, Kind: schema.Same})
 	if found.At != m.At || found.Bytes < m.Bytes { // Static variables can have the same name.
 		return rawWord(partOf(m), m.At, m.Bytes)
@@ -147,47 +176,96 @@ func (w *Watched) numberAround(m code.Member) word {
 	return of
 }
 
-// isMoment reports whether a use of the clock makes a number a moment on this host's clock.
-func (w *Watched) isMoment(u code.Use, t evidence) bool {
-	switch {
-	case u.Shifted: // The number may be the time of day, or an age.
-		return false
-	case u.Does == code.ComparesClock:
-		return len(t.clock) > 0 || !t.duration
+// doubtTime returns what else a number may be that programs make of the clock, or compare with it.
+func (w *Watched) doubtTime(u code.Use, t evidence) Doubt {
+	has := func(test func(code.Use) bool) bool {
+		return slices.ContainsFunc(w.Uses, func(o code.Use) bool { return o.Key == u.Key && o.At == u.At && test(o) })
 	}
-	// Programs also take the clock for an identifier, a first sequence number or a random seed. Where
-	// they compare the number with the clock, that use is the proof.
-	lasts := float64(u.Unit.By) * math.Ldexp(1, 8*u.Bytes)
-	wrapsSoon := !u.Unit.Jiffies && lasts < float64(time.Hour)
-	return !wrapsSoon && (u.Key || !w.sends(rawWord("value", u.At, u.Bytes)))
+	isPlain := func(o code.Use) bool { return (isClock(o) || o.Does == code.StoresScaledClock) && !o.Shifted }
+	isSent := !u.Key && w.sends(rawWord("value", u.At, u.Bytes))
+	switch {
+	case u.Does == code.MayBeMoment, t.duration && len(t.clock) == 0:
+		return Duration
+	case !has(isPlain) && has(func(o code.Use) bool { return o.Does == code.KeepsShift }):
+		return LikelyTimeOfDay
+	case !has(isPlain):
+		return TimeOfDay
+	case len(t.compares) == 0 && (isSent || u.Unit.WrapsSoon(u.Bytes)):
+		return Identifier
+	}
+	return ""
+}
+
+// rivalsOf returns the Rivals of some bytes. Those in other maps have no name here.
+func (w *Watched) rivalsOf(m code.Member) string {
+	var names []string
+	for _, u := range w.Uses {
+		if u.Does == code.MayBeMoment && u.Member == m && u.From.Map == m.Map {
+			names = append(names, w.numberAround(u.From).name)
+		}
+	}
+	return strings.Join(slices.Compact(names), " ")
 }
 
 // timeField returns the field for a moment. It is local if no Time field can describe the moment.
-func timeField(of word, t evidence) schema.Field {
+func timeField(of word, u code.Use, t evidence) schema.Field {
 	units := t.clock
 	if len(units) == 0 {
 		units = t.compares
 	}
+	if len(units) == 0 {
+		units = []code.Unit{u.Unit}
+	}
 	unit, known := unitOf(units[0])
-	if !known || len(units) > 1 {
+	if !known || len(units) > 1 || of.bytes > 8 {
 		return schema.Field{Name: of.name, Kind: schema.Local}
 	}
 	return (&Advised{Field: schema.Field{Name: of.name, Kind: schema.Time, Unit: unit}}).orLocal(of).Field
 }
 
-// counts reports whether a use makes a number a counter. A sequence number, a port counter, a time
-// and a timeout grow, too, but no sum is meant there.
-func (w *Watched) counts(u code.Use, t evidence) bool {
-	countsInValue := !u.Key && u.Bytes >= 4 && u.Does.Counts()
-	if !countsInValue || t.sent || t.duration {
-		return false
-	}
-	return !slices.ContainsFunc(w.Uses, func(o code.Use) bool {
+// allocates reports whether programs take ports or keys from a counter.
+func (w *Watched) allocates(m code.Member) bool {
+	return slices.ContainsFunc(w.Uses, func(o code.Use) bool {
 		// The counter of a window goes round, too, but begins at 1.
 		countsPorts := o.Does == code.GoesRound && o.First >= LowestPort
-		allocates := countsPorts || o.Does == code.GoesBetween || o.Does == code.MakesKeys
-		return overlaps(o.Member, u.Member) && (isClock(o) || allocates)
+		return overlaps(o.Member, m) && (countsPorts || o.Does == code.GoesBetween || o.Does == code.MakesKeys)
 	})
+}
+
+// Guess returns the counters and the rate limit of a judgement as if they were proved, so that they
+// get the same lines.
+func Guess(w *Watched, j Judgement) (all []Proved) {
+	add := func(nature Nature, f schema.Field, restarts bool, role Role) {
+		m := w.locate(f)
+		role.Unwritten = !w.mayBeLocal(m)
+		all = append(all, Proved{Member: m, Nature: nature, Field: f, Restarts: restarts, Role: role})
+	}
+	counters, starts := j.Limit.Numbers, j.Limit.Times
+	// A window that is shorter than the time between two samples looks like tokens.
+	mayBeWindow := j.Limit.Purpose == Windows || j.Limit.swings
+	if j.Limit.Purpose == Connections {
+		counters, starts = j.Counters, strings.Fields(j.Start)
+		mayBeWindow = j.Start != ""
+	}
+	var tokens string
+	if j.Limit.Purpose == TokenBuckets && !mayBeWindow {
+		tokens = strings.Join(counters, " ")
+	}
+	for _, name := range counters {
+		decides := len(starts) > 0 || j.Purpose == Quota || w.evidence(w.wordAt(name)).reads
+		add(IsCounter, schema.Field{Name: name, Kind: schema.Count, Up: tokens == ""}, mayBeWindow, Role{Decides: decides})
+	}
+	for _, name := range starts {
+		f := schema.Field{Name: name, Kind: schema.Time}
+		if t := w.evidence(w.wordAt(name)); len(t.clock) > 0 {
+			f.Unit, _ = unitOf(t.clock[0])
+		}
+		if at := slices.IndexFunc(j.Advice.Fields, func(o Advised) bool { return o.Name == name && o.Kind == schema.Time }); at >= 0 {
+			f = j.Advice.Fields[at].Field
+		}
+		add(IsTime, f, false, Role{Starts: true, Tokens: tokens})
+	}
+	return all
 }
 
 // addLimitRoles notes which of the proved times may belong to a rate limit.
@@ -213,7 +291,7 @@ func (w *Watched) addLimitRoles(all []Proved, s Subject) {
 		isTime := slices.ContainsFunc(times, func(t word) bool { return schema.Overlap(t.at, t.bytes, of.at, of.bytes) })
 		byCode := ofClients && w.mayBeTokens(of, times) && !w.isReset(of)
 		looksLikeTokens := namesTokens(of) || byCode
-		return of.number.Kind == layout.Int && !isTime && looksLikeTokens
+		return of.number.Kind == layout.Int && !isTime && looksLikeTokens && w.mayBeLocal(of.member())
 	})
 	for _, p := range starts {
 		p.Tokens = strings.Join(tokens, " ")

@@ -266,7 +266,7 @@ func (w *Watched) doubt(f schema.Field) (_ Advised, is bool) {
 	}
 	other.firm = other.Reason != "" || t.hidesClock(rawWord("value", m.At, m.Bytes))
 	switch {
-	case does(code.ComparesClock, code.MayBeTime), does(code.StoresClock, code.StoresEnd) && t.reads:
+	case does(code.ComparesClock, code.MayBeTime, code.MayBeMoment), does(code.StoresClock, code.StoresEnd) && t.reads:
 		other.like = schema.Time
 		other.Reason = "a field is local, and programs decide by it as by a time"
 	case does(code.IsInterface):
@@ -321,14 +321,15 @@ func (w *Watched) suspectsByCode() (all []Advised) {
 			f = w.suspect(u.Member, schema.Time, "programs store this host's monotonic clock there, or compare it with that clock")
 			f.Unit = unit
 			f.firm = t.hidesClock(of)
-		case isClock(u), u.Does == code.MayBeTime:
+		case isClock(u), mayBeClock(u):
 			f = w.suspect(u.Member, schema.Same, "programs combine these bytes with this host's monotonic clock, so they may hold a timestamp")
 			f.like = schema.Time
 			f.firm = t.hidesClock(of)
 			f.instead = "local confirmed"
 			f.weak = u.Key && !isClock(u)
-			if u.Bytes == 8 && !isClock(u) && !u.Key {
+			if u.Bytes == 8 && !isClock(u) && !u.Key && u.Does != code.StoresScaledClock {
 				f.Kind = schema.Time
+				f.Unit = unit
 				f.instead = ""
 			}
 		case isIndex(u):
@@ -358,7 +359,7 @@ func (w *Watched) suspectsByCode() (all []Advised) {
 		default:
 			continue
 		}
-		if u.Key {
+		if u.Key || !w.mayBeLocal(u.Member) {
 			f.instead = ""
 		}
 		all = append(all, f)
@@ -446,7 +447,7 @@ func (w *Watched) resembles(of word, read bool) []Advised {
 		return o.Unit != "" || of.number.Type != "" || w.near(slices.Max((column{w, of}).latest()))
 	}
 	near := o.Support == Agreed || (o.Support == Plausible && hasSecondHint())
-	switch named := namesTime(of.name); {
+	switch named := NamesTime(of.name); {
 	case near && !named:
 		return as(schema.Time, o.Unit, "it is "+nearClock)
 	case near:

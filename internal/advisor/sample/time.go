@@ -66,7 +66,7 @@ func (w *Watched) inferTime(of word, all [][]timedNumber, late int64) (_ *Advise
 	}
 	if near := w.nearTime(of, all); near > 0 {
 		found = &Advised{Field: schema.Field{Name: of.name, Kind: schema.Time}, Reason: "it is " + nearClock, ahead: true}
-		if namesTime(of.name) {
+		if NamesTime(of.name) {
 			found.Reason = namedAndNear
 		}
 	}
@@ -132,8 +132,8 @@ func (w *Watched) near(n uint64) bool {
 
 const namedAndNear = "its name and its values say that it is a time"
 
-// namesTime reports whether the name of a member says that it is a time.
-func namesTime(name string) bool {
+// NamesTime reports whether the name of a member says that it is a time.
+func NamesTime(name string) bool {
 	return namesEnd(name) || HasWord(memberName(name), "time", "timestamp", "tstamp", "ts", "seen", "since", "created", "updated")
 }
 

@@ -16,7 +16,8 @@ type Watched struct {
 	Key, Value schema.Type
 	CPUs       int        // CPUs is the number of values per element in a per-CPU map, each padded to 8 bytes. It is 0 for other maps.
 	NoCounts   bool       // NoCounts is true if the map cannot have Count fields.
-	Uses       []code.Use // Uses is what programs do with the elements, if that is known.
+	Array      bool       // Array is true for an array or global variables.
+	Uses       []code.Use // Uses is what programs do with the elements, if that is known. See SetUses.
 
 	elements          map[string]*element
 	changes           int

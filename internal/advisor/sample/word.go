@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/mapgossip/mapgossip/internal/field/schema"
+	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
@@ -57,6 +58,8 @@ func rawWord(part string, at, bytes int) word {
 }
 
 func (of *word) inKey() bool { return strings.HasPrefix(of.name, "key") }
+
+func (of *word) member() code.Member { return code.Member{Key: of.inKey(), At: of.at, Bytes: of.bytes} }
 
 // load returns the number in a key or value.
 func (of *word) load(b []byte) uint64 { return of.number.Load(b[of.at:][:of.bytes]) }

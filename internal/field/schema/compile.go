@@ -103,6 +103,28 @@ func (s *Schema) add(f Field, tables TableTypes) error {
 		}
 		return nil
 	}
+	return s.addAt(f, p, at, tables)
+}
+
+// numbersIn returns the members of a struct that has nothing but numbers, or else nil.
+func numbersIn(at layout.Part) (numbers []layout.Part) {
+	for _, member := range at.Layout.Fields {
+		if at.Layout.Kind != layout.Struct || member.Layout.Kind != layout.Int {
+			return nil
+		}
+		numbers = append(numbers, layout.Part{Offset: at.Offset + member.Offset, Bits: member.Bits, Layout: member.Layout})
+	}
+	return numbers
+}
+
+// addAt adds a field for the bytes at a place of p. A counter for a struct of numbers is one for each.
+func (s *Schema) addAt(f Field, p *Part, at layout.Part, tables TableTypes) (err error) {
+	if numbers := numbersIn(at); f.Kind == Count && numbers != nil {
+		for _, number := range numbers {
+			err = cmp.Or(err, s.addAt(f, p, number, tables))
+		}
+		return err
+	}
 	out := field{kind: f.Kind, initial: f.Initial, deadline: f.Deadline, up: f.Up, bitRange: f.Bits != "", at: at.Offset / 8, bytes: at.Layout.Bytes, number: at.Layout}
 	out.unit, _ = parseUnit(f.Unit)
 	switch {

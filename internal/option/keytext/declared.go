@@ -35,6 +35,9 @@ type Declaration struct {
 	// and ports are then parsed in the profile's byte order, but no text is refused that a map
 	// without a declaration accepts.
 	Implied bool
+	// Reversed means that there is no Kind, and that programs make the key by reversing 4 bytes of a
+	// packet. Keys are then not written or listed as addresses.
+	Reversed bool
 }
 
 // Declare returns the Declaration of a map from its option key and from its built-in profile. The
@@ -161,13 +164,17 @@ func (d Declaration) ReadPrefix(text string, shape *mapwatch.Shape) (netip.Prefi
 type Doubt string
 
 const (
-	doubtOrder Doubt = "the key is a plain integer, which does not say the byte order of an address: give the map the option key=ipv4 or key=ipv4-host-order"
-	doubtForm  Doubt = "the map's profile expects another form of key: write it as 'mapgossip dump -o list' does, or as 0x and all of its bytes"
+	doubtOrder    Doubt = "the key is a plain integer, which does not say the byte order of an address: give the map the option key=ipv4 or key=ipv4-host-order"
+	doubtReversed Doubt = "the map's programs convert their keys to host order, so the address would be reversed: give the map the option key=ipv4-host-order"
+	doubtForm     Doubt = "the map's profile expects another form of key: write it as 'mapgossip dump -o list' does, or as 0x and all of its bytes"
 )
 
 // OfAddress returns a doubt about byte order if IP addresses are written to keys whose type is a
-// plain 32-bit integer, and nothing declares their order. Otherwise it returns "".
+// plain 32-bit integer or that are Reversed, and nothing declares their order. Otherwise it returns "".
 func (d Declaration) OfAddress(by *layout.Layout) Doubt {
+	if d.Reversed {
+		return doubtReversed
+	}
 	if d.Kind == "" && by.Kind == layout.Int && !by.Reversed && by.Bytes == 4 {
 		return doubtOrder
 	}
@@ -299,6 +306,8 @@ func (d Declaration) List(key []byte, shape *mapwatch.Shape, by *layout.Layout) 
 	case d.Kind == Text:
 		return listName(key)
 	case d.Kind != "":
+	case d.Reversed:
+		return spell(key, by)
 	case shape.Type == mapwatch.TypeLPMTrie && addressBytes(shape) > 0:
 		d.Kind = Prefix
 	case addressBytes(shape) > 0 && (!by.Known() || by.Reversed):

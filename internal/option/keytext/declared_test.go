@@ -57,7 +57,7 @@ func FuzzDeclared(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, text string, implied bool) {
 		for kind, shape := range declaredShapes {
-			d, by := Declaration{kind, implied}, layout.Layout{}
+			d, by := Declaration{Kind: kind, Implied: implied}, layout.Layout{}
 			key, _, err := d.Append(nil, text, &shape, &by)
 			if err != nil {
 				continue

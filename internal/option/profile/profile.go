@@ -280,7 +280,7 @@ func (m Map) Fits(key, value schema.Type) error {
 	if m.ValueBytes != 0 && value.Bytes != m.ValueBytes {
 		return fmt.Errorf("its values have %d bytes, those of the profile %d: %w", value.Bytes, m.ValueBytes, errOther)
 	}
-	if !value.Layout.Known() {
+	if !value.Layout.Known() || len(m.Members) == 0 {
 		return nil
 	}
 	named, err := m.namedFields()

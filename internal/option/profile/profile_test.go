@@ -51,7 +51,7 @@ func TestProfiles(t *testing.T) {
 			if err := m.Fits(schema.Type{Bytes: keyBytes}, schema.Type{Bytes: valueBytes}); err != nil {
 				t.Errorf("%s: map %s does not fit without types: %v", name, m.Name, err)
 			}
-			if err := m.Fits(schema.Type{Bytes: keyBytes}, structOf(t, m, valueBytes+8, 8)); err == nil {
+			if err := m.Fits(schema.Type{Bytes: keyBytes}, structOf(t, m, valueBytes+8, 8)); err == nil && len(m.Members) > 0 {
 				t.Errorf("%s: map %s fits a struct whose members have moved by 8 bytes", name, m.Name)
 			}
 			if m.ValueBytes != 0 {

@@ -27,6 +27,9 @@ type Map struct {
 	// one last read.
 	Replaced bool
 
+	// KeyInHostOrder is true if the code of the programs shows that byte order.
+	KeyInHostOrder bool
+
 	generation uint64 // A Lease is valid only while generation is unchanged.
 }
 
@@ -109,7 +112,7 @@ func (m *Map) HostShape() mapwatch.Shape {
 func (m *Map) DeclaredKey() keytext.Declaration {
 	d := keytext.Declare(m.Key, m.ProfileKey)
 	if d.Kind == "" || d.Fits(new(m.HostShape())) != nil {
-		return keytext.Declaration{}
+		return keytext.Declaration{Reversed: m.KeyInHostOrder}
 	}
 	return d
 }

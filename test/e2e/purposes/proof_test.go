@@ -66,16 +66,23 @@ func proofsOf(t *testing.T, kernel mapwatch.Kernel, target string) (mapwatch.Map
 // nothing.
 func TestLookalikes(t *testing.T) {
 	want := map[string]string{
-		"own_timeout":    "value.last: time",
-		"end_by_setting": "value: time",
-		"backoff":        "value.until: time",
-		"grace_of_zero":  "value: time",
-		"small_window":   "value.began: time, value.packets: count up, value.dropped: count up",
-		"way_out":        "value: interface",
-		"by_interface":   "key[0:4]: interface",
-		"variants":       "value[8:16]: time",
-		"milliseconds":   "value: local",
-		"by_second":      "key[0:4]: time s",
+		"own_timeout":      "value.last: time",
+		"end_by_setting":   "value: time",
+		"backoff":          "value.until: time, value.penalty: count up",
+		"wall_end":         "value: time",
+		"seed":             "value: local",
+		"cookie":           "value: time",
+		"sequence":         "value: count up",
+		"next_port":        "value: count up",
+		"one_of_some_ways": "value.out[0]: interface, value.out[1]: interface, value.out[2]: interface, value.out[3]: interface",
+		"one_of_some_ends": "value.ends[0]: time, value.ends[1]: time, value.ends[2]: time, value.ends[3]: time",
+		"grace_of_zero":    "value: time",
+		"small_window":     "value.began: time, value.packets: count up, value.dropped: count up",
+		"way_out":          "value: interface",
+		"by_interface":     "key[0:4]: interface",
+		"variants":         "value[8:16]: time",
+		"milliseconds":     "value: local",
+		"by_second":        "key[0:4]: time s",
 	}
 	kernel := openHost(t)
 	spec := compile(t, "testdata/lookalikes.c")
