@@ -332,7 +332,7 @@ func (x *countsFeature) counting(c *counts) reconcile.Counting {
 	}
 	how.SendOnly, how.ReceiveOnly = c.of.Direction == DirectionSend, c.of.Direction == DirectionReceive
 	how.LocalDeletes = c.of.Events == EventsUpdate
-	how.Signed = advisor.AddsSigned(c.of.Parsed)
+	c.sums.Signed = advisor.AddsSigned(c.of.Parsed)
 	return how
 }
 

@@ -56,6 +56,8 @@ type Counts struct {
 	// Postpones may take over an element of which another host's share has just changed, so that
 	// the element is not queued (see Due). The caller must then Read it later. Postpones may be nil.
 	Postpones func(element []byte) bool
+	// Signed says that programs may add negative numbers to rising counters, so that a sum can be negative.
+	Signed bool
 
 	counters int
 	author   Author              // the author of this host's kernel map; zero: there is no kernel map
@@ -395,7 +397,7 @@ func (c *Counts) Sum(element []byte) []uint64 {
 	if !known || s.live == 0 {
 		return nil
 	}
-	if !slices.ContainsFunc(s.totals, belowZero) {
+	if c.Signed || !slices.ContainsFunc(s.totals, belowZero) {
 		return s.totals
 	}
 	shown := slices.Clone(s.totals)

@@ -40,8 +40,6 @@ type Counting struct {
 	// LocalDeletes says that this host's deletes are not replicated. A fall of a rising counter is then
 	// no reset, because a program may have deleted the element and created it again.
 	LocalDeletes bool
-	// Signed says that programs may add negative numbers to rising counters, see looksReset.
-	Signed bool
 	// Idle says that the map holds connections, and that this host has shown no traffic. See Exchanged.
 	Idle bool
 	// Exchanged is the boot time at which the kernel finished the latest operations of Counts.Due.
@@ -199,7 +197,7 @@ func (c *Counts) operation(element []byte, how *Counting) mapwatch.TallyOp {
 	share, _ := c.entry(element, c.author)
 	addNumbers(op.Own, share.Value, 1)
 	for i, total := range s.totals {
-		if belowZero(total) {
+		if belowZero(total) && !c.Signed {
 			total = 0
 		}
 		op.Others[i] = total - op.Own[i]
@@ -312,7 +310,7 @@ func (c *Counts) resolve(op mapwatch.TallyOp, element *mapwatch.TallyMismatch, h
 			}
 			had := how.fit(i, element.Others[i]+op.Own[i])
 			added[i] = found - had
-			if how.rises(i) && how.looksReset(found, had) {
+			if how.rises(i) && c.looksReset(i, found, had) {
 				reset = element.Found
 			}
 		}
@@ -362,14 +360,14 @@ func (c *Counts) resolve(op mapwatch.TallyOp, element *mapwatch.TallyMismatch, h
 	return true
 }
 
-// looksReset reports whether a rising counter was set to zero since it had a number. A Signed one may
-// also have got a negative number, so the history with the smaller addition counts.
-func (how *Counting) looksReset(found, had uint64) bool {
-	if !how.Signed {
+// looksReset reports whether a rising counter was set to zero since it had a number. If the counters
+// are Signed, a fall may also be a negative addition, and the history with the smaller step counts.
+// Of several, only the last one decides, which counts the samples of an average.
+func (c *Counts) looksReset(counter int, found, had uint64) bool {
+	if !c.Signed {
 		return found < had
 	}
-	magnitude := func(n uint64) uint64 { return min(n, -n) }
-	return found < had && magnitude(found) < magnitude(found-had)
+	return counter == c.counters-1 && !belowZero(had) && found < had-had/2
 }
 
 // renewShare gives this host's share a new version after a counter was declared again. A host that was

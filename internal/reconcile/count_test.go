@@ -228,6 +228,26 @@ func (h *countingHost) checkSums(t *rapid.T) {
 	}
 }
 
+func TestFallOfSignedSum(t *testing.T) {
+	for _, fall := range []struct {
+		had, found        int64
+		signed, wantReset bool
+	}{
+		{had: 100, found: 89, signed: false, wantReset: true},
+		{had: 100, found: 89, signed: true, wantReset: false},
+		{had: 100, found: 3, signed: true, wantReset: true},
+		{had: 100, found: -900, signed: true, wantReset: false},
+		{had: -900, found: -1000, signed: true, wantReset: false},
+		{had: -900, found: 5, signed: true, wantReset: false},
+	} {
+		c := NewCounts(4, 1, "self", crdt.NewClock(time.Hour), maphash.MakeSeed())
+		c.Signed = fall.signed
+		if got := c.looksReset(0, uint64(fall.found), uint64(fall.had)); got != fall.wantReset {
+			t.Errorf("%+v: reset is %t", fall, got)
+		}
+	}
+}
+
 func TestCountsWithoutEntry(t *testing.T) {
 	// The elements from length on are those of another host's longer array.
 	const length, counted = 4, 8
