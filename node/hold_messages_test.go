@@ -26,8 +26,9 @@ func TestHoldIsNoMisnamedMap(t *testing.T) {
 		for _, h := range []*nodetest.Host{a, b} {
 			wantFinding(t, h.Member, status.CodeMapAlone, "")
 			wantFinding(t, h.Member, status.CodeMapUnconfigured, "")
-			nodetest.WantVerdicts(t, h, status.OutOfSync, "held back")
 		}
+		nodetest.WantVerdicts(t, a, status.OutOfSync, "held back")
+		nodetest.WantVerdicts(t, b, status.OutOfSync|status.Unfit, "held back")
 	})
 }
 

@@ -39,6 +39,10 @@ func (c *candidate) declareProved() {
 		c.protectLocalTime(p)
 	}
 	h := c.hold(proofs)
+	if schema.Effective(c.Fields) == "" { // The time that needed a refresh has turned out to be none.
+		c.Refresh = 0
+		delete(c.Because, "refresh")
+	}
 	if len(h.open) == 0 {
 		return
 	}

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/mapgossip/mapgossip/internal/advisor/sample"
+	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
@@ -25,6 +27,15 @@ func askPortOrder(all []*candidate) {
 		if len(lines) > 0 {
 			c.ask("the types do not say the byte order of the ports, so 'mapgossip put' may write other ports than you mean. "+
 				"If the program has them as the packet does, add %s to fields. If it converts them, as with bpf_ntohs, write port-host-order instead", strings.Join(lines, ", "))
+		}
+	}
+}
+
+// askKeyOrder adds a question for each shared map whose programs convert its key to host order.
+func askKeyOrder(all []*candidate) {
+	for _, c := range all {
+		if c.Shared && c.Key == "" && sample.Does(c.uses(), code.InHostOrder) {
+			c.ask("programs convert its keys to host order. If they are addresses, add 'key: ipv4-host-order', or commands refuse them")
 		}
 	}
 }

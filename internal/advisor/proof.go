@@ -132,7 +132,11 @@ func (h hold) isAnswered(p Proof) bool {
 		}
 		return f.Kind == schema.Time && slices.ContainsFunc(strings.Fields(p.Rivals), isRival)
 	}
-	return sample.Declares(h.samples, h.config.FieldList, p.member()) || slices.ContainsFunc(h.config.FieldList, declaresRival)
+	declares := func(m code.Member) bool { return sample.Declares(h.samples, h.config.FieldList, m) }
+	if isArray := p.Bytes > 8 && !p.Key; isArray { // A field for one element leaves the others open.
+		return declares(code.Member{At: p.At, Bytes: 1}) && declares(code.Member{At: p.At + p.Bytes - 1, Bytes: 1})
+	}
+	return declares(p.member()) || slices.ContainsFunc(h.config.FieldList, declaresRival)
 }
 
 // describe says what programs do with the bytes, in words that follow "programs".

@@ -40,7 +40,7 @@ type natMap struct {
 
 func sampledMap(name string, shape mapwatch.Shape, content func(now time.Duration) (keys, values []byte, n int)) *natMap {
 	shape.Type, shape.Name = cmp.Or(shape.Type, mapwatch.TypeHash), name
-	return &natMap{observation{target: "/sys/fs/bpf/nat/" + name, shape: shape, samples: &sample.Watched{Array: shape.IsArray(), 
+	return &natMap{observation{target: "/sys/fs/bpf/nat/" + name, shape: shape, samples: &sample.Watched{Array: shape.IsArray(),
 		Key: schema.Type{Bytes: shape.KeyBytes}, Value: schema.Type{Bytes: shape.ValueBytes}}}, content}
 }
 

@@ -282,6 +282,9 @@ func (d Declaration) Trim(text string) string {
 // becomes hex bytes.
 func (d Declaration) undeclared(text string, shape *mapwatch.Shape) (string, error) {
 	text = d.Trim(text)
+	if d.Reversed && ParsePrefix(text).IsValid() {
+		return "", fmt.Errorf("%w: %s", ErrKey, doubtReversed)
+	}
 	if d.Kind == "" {
 		return text, nil
 	}
