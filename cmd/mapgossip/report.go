@@ -86,7 +86,7 @@ func (c *call) collect(ctx context.Context) ([]*reported, error) {
 		{Name: "config.json", read: answer("/v1/config"), What: "the configuration in force; no encryption keys"},
 		{Name: "metrics.txt", read: answer("/metrics"), What: "all metrics"},
 		{Name: "goroutines.txt", read: c.stacks, What: "what each goroutine of the agent does"},
-		{Name: "log.txt", read: unitLog, What: "the latest lines that the systemd unit has logged"},
+		{Name: "log.txt", read: unitLog, What: "the latest lines that the systemd unit has logged, without errors and keys"},
 	}
 	files := append(agent,
 		&reported{Name: "version.json", read: versionJSON, What: "the version of this command; status.json has the agent's"},
@@ -110,16 +110,18 @@ func (c *call) collect(ctx context.Context) ([]*reported, error) {
 	return files, nil
 }
 
+const addLog = "add the agent's log yourself, and first remove the keys and values of maps from it"
+
 // unitLog returns the latest lines of the log of deploy/systemd's unit.
 func unitLog(ctx context.Context) ([]byte, error) {
 	text, err := exec.CommandContext(ctx, "journalctl", "--unit=mapgossip", "--lines=5000", "--output=short-iso-precise", "--quiet", "--no-pager").Output()
 	if err != nil {
-		return nil, fmt.Errorf("read the journal: %w: add the agent's log yourself", err)
+		return nil, fmt.Errorf("read the journal: %w: %s", err, addLog)
 	}
 	if len(text) == 0 {
-		return nil, errors.New("the journal has nothing of the unit mapgossip: add the agent's log yourself")
+		return nil, errors.New("the journal has nothing of the unit mapgossip: " + addLog)
 	}
-	return withoutArguments(text), nil // an agent that crashed has logged its stacks
+	return publicLog(text), nil
 }
 
 // stacks returns what the agent's goroutines do.

@@ -42,7 +42,7 @@ func unpack(t *testing.T, archive []byte) map[string]string {
 
 // TestReport: the archive has what the list says, and nothing of a map's content.
 func TestReport(t *testing.T) {
-	journal(t, "echo the log of $1; echo 'main.crash({_, 0x2a}, 0x2b?, ...)'; echo 'why (--map)'")
+	journal(t, "echo time=now level=INFO msg=$1 key=7; echo 'main.crash({_, 0x2a}, 0x2b?, ...)'; echo 'why (--map)'")
 	h := newMux(fake.Node{State: fake.Sick()})
 	at := agentAt(t, h)
 	name := filepath.Join(t.TempDir(), "report.tar.gz")
@@ -74,7 +74,7 @@ func TestReport(t *testing.T) {
 	if want := answerOf(t, h, "/v1/status"); files["status.json"] != want {
 		t.Errorf("status.json:\n%s\nwant:\n%s", files["status.json"], want)
 	}
-	for name, want := range map[string]string{"host.txt": "Linux version", "log.txt": "the log of --unit=mapgossip\nmain.crash(...)\nwhy (--map)\n", "metrics.txt": "mapgossip_", "goroutines.txt": "ServeHTTP(...)\n"} {
+	for name, want := range map[string]string{"host.txt": "Linux version", "log.txt": "msg=--unit=mapgossip key=\"[left out]\"\nmain.crash(...)\n[left out]\n", "metrics.txt": "mapgossip_", "goroutines.txt": "ServeHTTP(...)\n"} {
 		if !strings.Contains(files[name], want) {
 			t.Errorf("%s has no %q:\n%s", name, want, files[name])
 		}
