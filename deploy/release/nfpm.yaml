@@ -41,6 +41,8 @@ contents:
   - {src: "${SOURCE}/cmd/mapgossip/completion/fish", dst: /usr/share/fish/vendor_completions.d/mapgossip.fish, expand: true, file_info: {mode: 0o644}}
   # The keys lie here too.
   - {dst: /etc/mapgossip, type: dir, file_info: {mode: 0o700}}
-  - {src: "${STAGE}/etc/*", dst: /etc/mapgossip/, type: config|noreplace, expand: true, file_info: {mode: 0o600}}
+  - {packager: rpm, type: config|noreplace, src: "${STAGE}/etc/*", dst: /etc/mapgossip/, expand: true, file_info: {mode: 0o600}}
+  # dpkg would ask about an edited conffile whenever the example changes, so postinstall.sh copies the example.
+  - {packager: deb, src: "${STAGE}/etc/*", dst: /usr/share/mapgossip/etc/, expand: true, file_info: {mode: 0o644}}
   # rpm would remove the settings of an installation of the first release. dpkg keeps them.
   - {dst: /etc/mapgossip/mapgossip.env, type: ghost, packager: rpm, file_info: {mode: 0o600}}

@@ -2,6 +2,11 @@
 # After an installation or an upgrade. A running agent is restarted in the new version, unless it
 # would not come back as a member. The first start is for the operator, who names the maps before.
 set -e
+if [ "${1:-}" = configure ] && [ -z "${2:-}" ]; then # dpkg's first installation
+	for example in /usr/share/mapgossip/etc/*; do
+		[ -e "/etc/mapgossip/${example##*/}" ] || install -m 600 "$example" /etc/mapgossip/
+	done
+fi
 if [ -e /etc/mapgossip/.without-example ]; then # see preinstall.sh
 	rm -f /etc/mapgossip/agent.yaml /etc/mapgossip/.without-example
 fi

@@ -21,5 +21,7 @@ upgrade | 1)
 	;;
 purge)
 	rm -rf /var/lib/mapgossip /sys/fs/bpf/mapgossip/state_behind_*
+	rm -f /etc/mapgossip/agent.yaml
+	rmdir /etc/mapgossip 2>/dev/null || true # not empty, or not there
 	;;
 esac

@@ -23,7 +23,7 @@ start_peer() {
 # install_package FILE leaves dpkg's output and exit code in install.out, and the earlier agent's PID in $agent.
 install_package() {
 	agent=$(unit MainPID)
-	dpkg --force-confold -i "$1" >install.out 2>&1
+	dpkg -i "$1" </dev/null >install.out 2>&1
 	echo "exit $?" >>install.out
 }
 # outcome prints in one line what install_package has done to the agent, and what it has said.
