@@ -179,6 +179,19 @@ monitoring: {enabled: true, labels: {release: prometheus}}
 	}
 }
 
+func TestTargetOnAnInterfaceGetsNetAdmin(t *testing.T) {
+	for target, want := range map[string]bool{"dev:eth0/bans": true, "name:bans": false} {
+		text, err := render(t, "capabilities: [BPF, SYS_ADMIN]\nconfig: {maps: [{name: bans, target: '"+target+"'}]}")
+		if err != nil {
+			t.Fatal(err)
+		}
+		added := objects(t, text)["DaemonSet"].(*apps.DaemonSet).Spec.Template.Spec.Containers[0].SecurityContext.Capabilities.Add
+		if slices.Contains(added, "NET_ADMIN") != want {
+			t.Errorf("the target %s gets %v", target, added)
+		}
+	}
+}
+
 // TestScrapedMembers: a new installation bounds its series, and 'helm upgrade --reuse-values' of an
 // older release keeps them.
 func TestScrapedMembers(t *testing.T) {
