@@ -101,7 +101,7 @@ func (h *health) readiness(b *binding) status.Severity {
 	case h.entryProblem(b) == nil && h.expireProblem(&b.Map) != "": // the map lacks no entry
 		return 0
 	case h.onlyFull(b) && !h.cluster.Replaceable(b.Name): // a full host serves more connections than no host
-		return status.Unfit | status.OutOfSync
+		return status.OutOfSync
 	case h.onlyEntriesWait(b):
 		return status.NotReady
 	}

@@ -62,12 +62,16 @@ func wantProbes(t *testing.T, h *nodetest.Host, want map[string]bool) {
 	}
 }
 
-// wantHeld checks all verdicts of an active host that holds its map back.
+// wantHeld checks all verdicts of an active host that holds its map back, beside a complete one.
 func wantHeld(t *testing.T, h *nodetest.Host, line string, filled bool) {
 	t.Helper()
 	wantFinding(t, h.Member, status.CodeHeldBack, line)
-	nodetest.WantVerdicts(t, h, status.OutOfSync, "is held back")
-	wantProbes(t, h, map[string]bool{"/healthz": true, "/readyz": true, "/readyz?rollout": false, "/fitz?program=0": true, "/fitz?map=flows": filled})
+	fails := status.OutOfSync
+	if !filled {
+		fails |= status.Unfit
+	}
+	nodetest.WantVerdicts(t, h, fails, "is held back")
+	wantProbes(t, h, map[string]bool{"/healthz": true, "/readyz": true, "/readyz?rollout": false, "/fitz?program=0": filled, "/fitz?map=flows": filled})
 }
 
 func TestProofHoldsMapBackFromTheStart(t *testing.T) {

@@ -27,6 +27,7 @@ const untilListed = 7 * time.Second
 type loaderKernel struct {
 	*fake.Kernel
 	uses    atomic.Pointer[[]mapwatch.ProgramMap]
+	version atomic.Uint32 // A later version of the program has a higher ID.
 	refuses atomic.Bool
 	slow    atomic.Bool // A listing takes two seconds.
 }
@@ -45,7 +46,7 @@ func (k *loaderKernel) Programs() ([]mapwatch.Program, error) {
 	if k.refuses.Load() {
 		return nil, errors.New("no listing")
 	}
-	return []mapwatch.Program{{ID: 1, Name: "balancer", Maps: *k.uses.Load()}}, nil
+	return []mapwatch.Program{{ID: 1 + k.version.Load(), Name: "balancer", Maps: *k.uses.Load()}}, nil
 }
 
 func (k *loaderKernel) load(m *fake.Map) {
@@ -93,7 +94,7 @@ func wantProgram(t *testing.T, h *nodetest.Host, wantFit bool) {
 	}
 	ofMap := "/fitz?map=" + s.Maps[0].Name
 	for path, wantOK := range map[string]bool{
-		"/readyz": true, "/readyz?rollout": true, "/healthz": true,
+		"/readyz": true, "/healthz": true,
 		"/fitz": wantFit, "/fitz?program=": wantFit, "/fitz?program=1": wantFit, "/fitz?program=0": true,
 		ofMap: true, ofMap + "&program=1": wantFit, ofMap + "&program=0": true,
 	} {
@@ -312,4 +313,50 @@ func TestNoHandoverToLostProgram(t *testing.T) {
 		nodetest.WantVerdicts(t, p.A, 0, "")
 		p.B.GiveRole(t, node.RoleActive) // The last host must still be able to take over.
 	})
+}
+
+func wantProbe(t *testing.T, m *nodetest.Member, path string, wantOK bool) {
+	t.Helper()
+	if answer := get(m, path); (answer.Code == http.StatusOK) != wantOK {
+		t.Errorf("%s answers %d %s", path, answer.Code, answer.Body)
+	}
+}
+
+func TestLossStopsRolloutsUntilARestart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h, _ := hostWithLostProgram(t)
+		wantProbe(t, h.Member, "/readyz?rollout", false)
+		h.Down(false)
+		h.Up()
+		nodetest.Pass(untilListed)
+		wantProbe(t, h.Member, "/readyz?rollout", true)
+		wantProgram(t, h, false)
+	})
+}
+
+// TestReplacedProgramIsNotLost: the program has two maps, and its next version only the second one.
+func TestReplacedProgramIsNotLost(t *testing.T) {
+	for _, whileDown := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			h := nodetest.New(t, 1, nodetest.LAN).PrepareHost(0)
+			k := withLoader(h)
+			second := h.Kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/second", KeyBytes: 4, ValueBytes: 4})
+			h.Config.Maps = append(h.Config.Maps, node.MapConfig{Name: "second", Target: "/sys/fs/bpf/second"})
+			k.uses.Store(&[]mapwatch.ProgramMap{{ID: h.Map.Shape().ID}, {ID: second.Shape().ID}})
+			h.Up()
+			nodetest.Pass(untilListed)
+			if whileDown {
+				h.Down(false)
+			}
+			k.version.Add(1)
+			k.load(second)
+			if whileDown {
+				h.Up()
+			}
+			nodetest.Pass(untilListed)
+			wantProgram(t, h, true)
+			wantProbe(t, h.Member, "/readyz?rollout", true)
+			wantFinding(t, h.Member, status.CodeProgramReplaced, "was replaced")
+		})
+	}
 }

@@ -21,7 +21,9 @@ import (
 // A roll-out also waits while a map is held back or lacks the entries of another layout, and while
 // the configuration has dropped a map of the earlier run and has a new target that no member has found.
 func (n *Node) ReadyForRollout(ctx context.Context) (bool, []string) {
-	return finding.Of(n.facts(ctx)).Verdict(status.BlocksRollout)
+	facts := n.facts(ctx)
+	facts.Posted = n.board.List()
+	return finding.Of(facts).Verdict(status.BlocksRollout)
 }
 
 // rolloutHold stops a roll-out at its first host if the new configuration seems to misspell a

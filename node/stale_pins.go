@@ -63,7 +63,7 @@ func (sp *stalePins) listFirst() {
 	if err != nil { // The first check logs the error.
 		return
 	}
-	sp.loss.take(audit.InUse(sp.kernel, programs, sp.expectedIDs()))
+	sp.loss.take(programs, audit.InUse(sp.kernel, programs, sp.expectedIDs()))
 }
 
 func (sp *stalePins) noteBound(m *feature.Map) {
@@ -122,7 +122,7 @@ func (sp *stalePins) check(now int64) {
 				sp.mark(replaced)
 			}
 			sp.proofs.noticePrograms(programs)
-			sp.loss.take(inUse)
+			sp.loss.take(programs, inUse)
 			sp.loss.save()
 		})
 	})

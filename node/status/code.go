@@ -26,11 +26,13 @@ const (
 	CodeKeysReleased           Code = "keys-released"
 	CodeLateScans              Code = "late-scans"
 	CodeLoadRefused            Code = "load-refused"
+	CodeMemberCovered          Code = "member-covered"
 	CodeMemoryLimit            Code = "memory-limit"
 	CodeMissedRenewals         Code = "missed-renewals"
 	CodeOptionConflict         Code = "option-conflict"
 	CodePinnedHooks            Code = "pinned-hooks"
 	CodeProgramGone            Code = "program-gone"
+	CodeProgramReplaced        Code = "program-replaced"
 	CodePurge                  Code = "purge"
 	CodeRenumberingFailed      Code = "renumbering-failed"
 	CodeServiceManager         Code = "service-manager"
@@ -92,6 +94,7 @@ const (
 	CodeUnconverted     Code = "unconverted"
 	CodeUndoneDeletes   Code = "undone-deletes"
 	CodeUnencrypted     Code = "unencrypted"
+	CodeIncomplete      Code = "incomplete"
 	CodeUnfit           Code = "unfit"
 )
 

@@ -28,18 +28,19 @@ type Facts struct {
 	status.Status
 	Now time.Time
 
-	Err         error           // Err says why the event loop has not answered.
-	Waits       status.Findings // Waits says what the member still needs to complete its initial sync.
-	Audited     status.Findings // Audited has the findings of the latest audit of the programs.
-	Holds       status.Findings // Holds has a finding without a severity for each map that this host holds back.
-	Unconverted status.Findings // Unconverted has the findings about the entries of other layouts.
-	Posted      status.Findings // Posted has the findings on the Board.
-	Absent      []string        // Absent names the maps whose error is that nothing is at the target.
-	Detached    []string        // Detached names the maps that have left their targets, and are still replicated.
-	Reloading   []string        // Reloading names the maps that a ready member still binds or fills after a reload.
-	OwnSplits   []string        // OwnSplits are the items of Status.Splits that a seed of this host causes.
-	ClockFault  string          // ClockFault says how this host's clock disagrees with most others.
-	Stray       bool            // Stray means that this host's own address may be why members are silent.
+	Err           error           // Err says why the event loop has not answered.
+	Waits         status.Findings // Waits says what the member still needs to complete its initial sync.
+	Audited       status.Findings // Audited has the findings of the latest audit of the programs.
+	Holds         status.Findings // Holds has a finding without a severity for each map that this host holds back.
+	Unconverted   status.Findings // Unconverted has the findings about the entries of other layouts.
+	Posted        status.Findings // Posted has the findings on the Board.
+	Absent        []string        // Absent names the maps whose error is that nothing is at the target.
+	Detached      []string        // Detached names the maps that have left their targets, and are still replicated.
+	Reloading     []string        // Reloading names the maps that a ready member still binds or fills after a reload.
+	MostlyLacking []string        // MostlyLacking names the maps that fewer than half of their living members hold in full.
+	OwnSplits     []string        // OwnSplits are the items of Status.Splits that a seed of this host causes.
+	ClockFault    string          // ClockFault says how this host's clock disagrees with most others.
+	Stray         bool            // Stray means that this host's own address may be why members are silent.
 	// Readiness has, by map name, the further verdicts that fail while the map has an error or has
 	// not been read yet, such as NotReady. An error always fails the verdict Unhealthy as well.
 	Readiness map[string]status.Severity
@@ -83,7 +84,7 @@ func (c *collector) add(f status.Finding) { c.list = append(c.list, f) }
 func (c *collector) audited() {
 	for _, f := range c.Audited {
 		isPosted := slices.ContainsFunc(c.Posted, func(p status.Finding) bool {
-			lostProgram := f.Code == status.CodeUnusedMap && p.Code == status.CodeProgramGone
+			lostProgram := f.Code == status.CodeUnusedMap && (p.Code == status.CodeProgramGone || p.Code == status.CodeProgramReplaced)
 			return p.Map == f.Map && (p.Evidence == f.Evidence || lostProgram)
 		})
 		if isPosted {
@@ -383,9 +384,10 @@ func isSilent(m status.Member) bool {
 
 // isFull reports whether a map has reached its capacity, so that programs cannot insert, while no
 // replicated entry is waiting for it.
+// A hash map of one element holds a variable, as bpftrace's sum() without a key does.
 func isFull(m status.MapStatus) bool {
 	shape := mapwatch.Shape{Type: m.Type}
-	return !shape.IsArray() && !shape.Evicts() && m.PendingApply+m.Held == 0 && m.MaxEntries > 0 && m.Entries >= m.MaxEntries
+	return !shape.IsArray() && !shape.Evicts() && m.PendingApply+m.Held == 0 && m.MaxEntries > 1 && m.Entries >= m.MaxEntries
 }
 
 // isExposed reports whether other hosts can send to a member's address.

@@ -23,15 +23,18 @@ func DemandFor(names []string) Demand { return Demand{Maps: names, Program: len(
 
 // MetBy reports whether a host could take over, and the reasons if not.
 func (d Demand) MetBy(s status.Status) (fit bool, reasons []string) {
-	_, reasons = s.Findings.Where(d.counts).Verdict(status.Unfit)
+	counted := s.Findings.Where(d.counts)
+	_, reasons = counted.Verdict(status.Unfit)
+	if !d.Program { // A loader waits for the entries, whatever other hosts have.
+		for _, f := range counted.OfCode(status.CodeIncomplete) {
+			reasons = append(reasons, f.Evidence)
+		}
+	}
 	for _, name := range d.Maps {
 		switch i := slices.IndexFunc(s.Maps, func(m status.MapStatus) bool { return m.Name == name }); {
 		case i < 0:
 			reasons = append(reasons, "this agent has no map named "+strconv.Quote(name)+": 'mapgossip maps' lists the names, and each needs a parameter of its own")
-		case s.Maps[i].Hold != nil:
-			if !s.Maps[i].Hold.Filled {
-				reasons = append(reasons, "map "+name+" is held back, and has never got the cluster's entries: 'mapgossip status' has the lines that end the hold")
-			}
+		case s.Maps[i].Hold != nil: // An unfilled map has a finding.
 		case !s.Maps[i].Bound:
 			reasons = append(reasons, "map "+name+" is not there, or not read yet")
 		}
@@ -66,6 +69,11 @@ func (c *collector) unfitness() {
 			c.unfit(name, "", "missing on this host")
 		}
 	}
+	for _, m := range c.Maps {
+		if m.Hold != nil && !m.Hold.Filled {
+			c.incomplete(m.Name, "it is held back, and has never got the cluster's entries: 'mapgossip status' has the lines that end the hold")
+		}
+	}
 	for _, name := range self.Alone {
 		c.misnamed(name, living)
 	}
@@ -84,6 +92,17 @@ func (c *collector) unfit(mapName, member, why string) {
 	c.add(status.Finding{Code: status.CodeUnfit, Map: mapName, Member: member, Severity: status.Unfit, Evidence: "map " + mapName + ": " + why})
 }
 
+// incomplete judges a map whose kernel map lacks entries. That takes no host out of service while most
+// hosts are no better.
+func (c *collector) incomplete(mapName, why string) {
+	if !slices.Contains(c.MostlyLacking, mapName) {
+		c.unfit(mapName, "", why)
+		return
+	}
+	c.add(status.Finding{Code: status.CodeIncomplete, Map: mapName, Evidence: "map " + mapName + ": " + why, Notice: true,
+		Remedy: "it stays in service, because fewer than half of the members have all entries"})
+}
+
 // misnamed judges a map that only this host has. That counts only if the other members probably
 // have the map under another name.
 func (c *collector) misnamed(name string, living []status.Member) {
@@ -97,13 +116,13 @@ func (c *collector) misnamed(name string, living []status.Member) {
 // missingEntries judges the entries that a kernel map of this host does not hold.
 func (c *collector) missingEntries(lost status.Missing) {
 	if lost.Waiting > 0 {
-		c.unfit(lost.Map, "", fmt.Sprintf("this host lacks %d of the entries", lost.Waiting))
+		c.incomplete(lost.Map, fmt.Sprintf("this host lacks %d of the entries", lost.Waiting))
 	}
 	if lost.Evicted > 0 {
-		c.unfit(lost.Map, "", fmt.Sprintf("this host evicted %d of the entries", lost.Evicted))
+		c.incomplete(lost.Map, fmt.Sprintf("this host evicted %d of the entries", lost.Evicted))
 	}
 	if reason := c.mapNamed(lost.Map).CapacityReason; reason != "" {
-		c.unfit(lost.Map, "", reason)
+		c.incomplete(lost.Map, reason)
 	}
 }
 

@@ -10,7 +10,7 @@ import (
 )
 
 // holds adds the findings about maps that are held back. A hold stops a roll-out at its first host,
-// and takes no host out of service, because all hosts tend to have the same programs. Only a standby
+// and takes no filled host out of service, because all hosts tend to have the same programs. Only a standby
 // is unfit, which has no entries to take over with.
 func (c *collector) holds() {
 	onStandby := slices.ContainsFunc(c.Members, func(m status.Member) bool { return m.Self && m.Role == status.RoleStandby })

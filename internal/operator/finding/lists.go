@@ -60,3 +60,11 @@ func CounterFell(mapName, member string) status.Finding {
 		Remedy: "if only resets lower the counter, declare it 'count up'; if it counts things that are open, such as connections, " +
 			"correct it with 'mapgossip put --counters' after a host is lost, or declare it 'local'"}
 }
+
+// MemberCovered returns the finding that an entry covers the address of a member that has gone silent.
+// Everybody may see that address, and only the log has the entry.
+func MemberCovered(mapName, member, addr string) status.Finding {
+	return status.Finding{Code: status.CodeMemberCovered, Map: mapName, Member: member,
+		Evidence: fmt.Sprintf("map %s: an entry covers %s, the address of %s, which has gone silent", mapName, addr, member),
+		Remedy:   "if the entry is a ban, delete the key that the agent's log names, and let your filter pass the agents' port"}
+}

@@ -63,6 +63,13 @@ func ProgramGone(mapName string) status.Finding {
 		Remedy:   "this host is not fit until you load the program again, replace the kernel map, or remove the map's item from the configuration"}
 }
 
+// ProgramReplaced returns the notice that the next version of a program no longer uses a map.
+func ProgramReplaced(mapName string) status.Finding {
+	return status.Finding{Code: status.CodeProgramReplaced, Map: mapName,
+		Evidence: "map " + mapName + ": its program was replaced by one that does not use it",
+		Remedy:   "once no host needs the map, remove its pin or its item"}
+}
+
 // staleMaps adds a finding for each map that a member replicates although its programs have
 // replaced the map. Readiness is not affected, because a roll-out of the program can cause this on
 // all hosts while they still carry traffic.
