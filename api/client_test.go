@@ -1,6 +1,7 @@
 package api
 
 import (
+	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -33,6 +34,18 @@ func agentOn(t *testing.T, at Endpoint, n node.Status) Endpoint {
 		at.Address = listener.Addr().String()
 	}
 	return at
+}
+
+func TestClientErrorsMatchThoseOfTheNode(t *testing.T) {
+	c := Client{At: []Endpoint{agentOn(t, Endpoint{"tcp", "127.0.0.1:0"}, fake.Well())}}
+	_, err := c.Entry(t.Context(), "none", "0x01")
+	if !errors.Is(err, node.ErrUnknownMap) || errors.Is(err, node.ErrUnknownKey) {
+		t.Errorf("an unknown map: %v", err)
+	}
+	_, err = c.Entry(t.Context(), "flows", "ffffffff")
+	if !errors.Is(err, node.ErrUnknownKey) || errors.Is(err, node.ErrUnknownMap) {
+		t.Errorf("an unknown key: %v", err)
+	}
 }
 
 // TestClientFindsTheAgent: of several endpoints, the first one where an agent listens

@@ -52,10 +52,10 @@ func codesWithoutEntries() []string {
 		strings.Fields("capabilities-kept capabilities-not-dropped config-file endpoint-failed environment environment-mistake event-program file-modes"),
 		strings.Fields("keyring-not-applied keyring-unusable memory-limit pinned-hooks service-manager unknown-operator watchdog"),
 		// These are about members and the network.
-		strings.Fields("conflict no-exchange path split"),
+		strings.Fields("conflict member-covered no-exchange path split"),
 		// These are fixed sentences about a map, with its name and at most a count or a duration.
 		strings.Fields("ambiguous-writes attaching capacity-limited elements-held forgotten-deletes late-scans"),
-		strings.Fields("renumbering-failed timer-ignored tombstones-dropped types-lost unchecked"),
+		strings.Fields("program-replaced renumbering-failed timer-ignored tombstones-dropped types-lost unchecked"),
 	)
 }
 

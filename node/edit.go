@@ -29,7 +29,8 @@ type LoadOptions struct {
 	Column   string            // Column is the number, from 1, or the heading of the table's column that has the keys.
 	Counters bool              // Counters also sets the count fields, as PutCounters does. A map with such fields takes a dump of Entries only with Counters.
 	Typed    bool              // Typed means that the file has JSON objects whose key and value are JSON values, as docs/http.md describes. Without Typed, such a file is recognized unless it is also a dump in hex.
-	Delete   bool              // Delete deletes the keys of a typed file. It excludes all other options but DryRun, Progress and Typed.
+	Delete   bool              // Delete deletes the keys of a list or a typed file. It excludes Value, Replace, Force and Counters.
+	Allow    string            // Allow answers single doubts, between commas: members, columns, cpus, hex, text or untyped. A refusal names its word.
 }
 
 // WriteReport counts what Put, Delete or Load did. See [status.WriteReport].
@@ -46,7 +47,8 @@ func Lenient(ctx context.Context) context.Context { return edit.Lenient(ctx) }
 
 // Put gives a key a new version with that value, even if the value is unchanged. The write counts
 // on every host, and makes this member the entry's owner. Both texts are in a form of ParseKey.
-// The key must be complete and unambiguous; fields that the value omits are zero. A time field also
+// The key must be complete and unambiguous; fields that the value omits are zero. Put refuses a value
+// that would so zero a replicated field of an existing entry, or that has a number for its local bytes. A time field also
 // takes now, +1h, "in 1h", "1h ago" and RFC 3339. An empty value
 // stands for the default of the map's profile, and is an error without one. Put leaves count fields
 // alone, and refuses a value that names one, or gives it another number than its sum.
@@ -183,9 +185,17 @@ func (n *Node) editable(ctx context.Context, mapName string) (*edit.Map, error) 
 			capacity = capacity.Without(b.Translation().Subset())
 		}
 		m.Format = edit.Format{Shape: b.HostShape(), Declared: b.DeclaredKey(), Fields: b.Translation(), Capacity: capacity.Writable}
+		if common := n.cluster.CommonCapacity(mapName, capacity.Writable); common < capacity.Writable && !b.Shape.Evicts() {
+			m.Format.Capacity = common
+			m.Format.CapacityOfOthers = true
+		}
 		for _, other := range n.maps.byName {
-			takesIPv4 := other.Kernel != nil && other.DeclaredKey().TakesIPv4(new(other.HostShape()))
+			if other.Kernel == nil || !other.DeclaredKey().TakesAddresses(new(other.HostShape())) {
+				continue
+			}
+			takesIPv4 := other.DeclaredKey().TakesIPv4(new(other.HostShape()))
 			m.Format.HasIPv4Map = m.Format.HasIPv4Map || takesIPv4
+			m.Format.HasIPv6Map = m.Format.HasIPv6Map || !takesIPv4
 		}
 		config = b.MapConfig
 		m.Renews = b.State.List.ExpiresUnowned()

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/nodetest"
@@ -480,9 +481,46 @@ func TestWriteThatCoversMember(t *testing.T) {
 		}
 		wrote(t, "added=1 renewed=1")(load("192.0.2.1\n::ffff:"+own, "01"))
 		wrote(t, covers)(load(own, "02"))
+		allowing := node.LoadOptions{Value: "02", Allow: "members"}
+		wrote(t, "host bits")(a.Load(t.Context(), "flows", strings.NewReader(own+"\n192.0.2.1/30"), allowing))
+		wrote(t, "changed=1")(a.Load(t.Context(), "flows", strings.NewReader(own), allowing))
 		key, err := a.ParseKey(t.Context(), "flows", "::ffff:192.0.2.1")
 		if err != nil || string(key) != "\xc0\x00\x02\x01" {
 			t.Errorf("a lookup has the key %x, %v", key, err)
+		}
+	})
+}
+
+func TestLoadDeletesListedKeys(t *testing.T) {
+	editPair(t, "hash", mapwatch.Shape{}, node.MapOptions{}, func(t *testing.T, a, b *nodetest.Member) {
+		wrote(t, "added=10")(a.Load(t.Context(), "flows", keyList(1, 10), node.LoadOptions{Value: hexNumber(1)}))
+		wrote(t, "line 4")(a.Load(t.Context(), "flows", io.MultiReader(keyList(1, 3), strings.NewReader("x")), node.LoadOptions{Delete: true}))
+		wrote(t, "deleted=4")(a.Load(t.Context(), "flows", keyList(7, 12), node.LoadOptions{Delete: true}))
+		wantLenAfter(t, time.Second, 6, a, b)
+	})
+}
+
+func TestPutZeroesNothingInSilence(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := nodetest.New(t, 1, nodetest.LAN)
+		value := wideStruct("action", "until", "hits", "priority")
+		c, kernel, m := r.Prepare(0, mapwatch.Shape{KeyBytes: 4, ValueBytes: value.Bytes})
+		m.SetLayouts(layout.Layout{Kind: layout.Int, Bytes: 4}, value)
+		nodetest.NewFieldHost(&c, time.Hour, nil)
+		c.Maps[0].Fields = "value.until: time\nvalue.hits: local"
+		a := r.Start(c, kernel, m)
+		nodetest.Pass(15 * time.Second)
+		for _, step := range []struct{ value, want string }{
+			{"action=1 hits=3", "added=1"},
+			{"priority=7", "omits value.action"},
+			{"priority=7", "'{action: 1, until: 0, hits: 0, priority: 7}'"},
+			{"{action: 1, until: 0, hits: 0, priority: 7}", "changed=1"},
+			{"action=1 priority=7 hits=5", "local bytes"},
+			{"action=0 priority=7 until=+1h", "changed=1"},
+			{"priority=7 until=+2h", "changed=1"},
+			{"priority=8", "omits value.until"},
+		} {
+			wrote(t, step.want)(a.Put(t.Context(), "flows", "7", step.value))
 		}
 	})
 }

@@ -185,7 +185,7 @@ func TestCommandFaults(t *testing.T) {
 		{"dump", 2, "dump needs NAME; 'mapgossip dump --help' says what may follow"},
 		{"scan flows acl", 2, "scan takes one argument, NAME; 'mapgossip scan --help' says which"},
 		{"sync now", 2, "unexpected argument \"now\": sync takes flags only; 'mapgossip sync --help' lists them"},
-		{"delete flows 22 23", 2, "unexpected argument \"23\": delete one key at a time, and quote a key that has blanks"},
+		{"delete flows 22 23", 2, "unexpected argument \"23\": delete one key at a time or use 'load --delete', and quote a key that has blanks"},
 		{"get flows 00 -o xml", 2, "--output \"xml\": want table or json"},
 		{"keys instal x", 2, "keys: unknown word \"instal\": did you mean install?"},
 		{"keys frobnicate", 2, "keys: unknown word \"frobnicate\": 'mapgossip keys --help' says what there is"},

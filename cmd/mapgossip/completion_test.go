@@ -38,7 +38,7 @@ func TestComplete(t *testing.T) {
 		{"delete a|", "acl"},
 		{"load --replace a|", "acl"},
 		{"load acl |", ":files"},
-		{"load acl - --d|", "--dry-run"},
+		{"load acl - --dr|", "--dry-run"},
 		{"remove |", "lb-2 lb-3"},
 		{"takeover flows a|", "acl"},
 		{"watch |", "flows acl :files"},

@@ -14,7 +14,7 @@ func deleteCommand() command {
 // runDelete deletes one key through the agent.
 func runDelete(ctx context.Context, c *call) error {
 	if c.flags.NArg() > len(c.command.takes) { // Joined as in get, the ports 22 and 23 would be the key 0x2223.
-		return config.Usage(fmt.Errorf("unexpected argument %q: delete one key at a time, and quote a key that has blanks", c.flags.Arg(2)))
+		return config.Usage(fmt.Errorf("unexpected argument %q: delete one key at a time or use 'load --delete', and quote a key that has blanks", c.flags.Arg(2)))
 	}
 	if err := c.awaitMap(ctx, c.flags.Arg(0)); err != nil {
 		return err

@@ -22,6 +22,8 @@ func loadCommand() command {
 	return command{name: "load", run: runLoad, takes: []string{"NAME", "FILE"}, flags: func(flags *pflag.FlagSet) {
 		valueFlags(flags)
 		flags.StringArray("except", nil, "")
+		flags.StringArray("allow", nil, "")
+		flags.Bool("delete", false, "")
 		flags.String("column", "", "")
 		flags.String("value", "", "")
 		flags.Bool("replace", false, "")
@@ -53,7 +55,7 @@ func runLoad(ctx context.Context, c *call) (err error) {
 	o := node.LoadOptions{
 		Replace: c.Text("replace") == "true", Force: c.Text("force") == "true", DryRun: c.Text("dry-run") == "true",
 		Column: c.Text("column"), Counters: c.Text("counters") == "true",
-		Typed:    c.Text("typed") == "true",
+		Typed: c.Text("typed") == "true", Delete: c.Text("delete") == "true", Allow: strings.Join(c.List("allow"), ","),
 		Progress: func(r node.WriteReport) { latest.Store(&r) },
 	}
 	o.Except, err = c.exceptions()

@@ -116,7 +116,7 @@ func TestWritesTakeTimesInWords(t *testing.T) {
 			a.run("put", "rules", "dst_port=443", "until="+time.Now().Add(2*time.Hour).Format(time.RFC3339Nano))
 		},
 	} {
-		a.run("put", "rules", "dst_port=443", "until=0")
+		a.run("put", "rules", "dst_port=443", "action=0", "until=0")
 		const hours, rounding = 2 * 3600_000, 1000
 		before := monotonicMilliseconds()
 		write()

@@ -84,6 +84,9 @@ func (g *generator) operation(route access.Route, described operation) *openapi3
 	// Generated clients would apply a default response to a successful stream, too.
 	failure := response("The agent cannot answer, or with 504 cannot confirm a write that it has made.", object(api.Error{}))
 	failure.Headers = openapi3.Headers{"Retry-After": header(openapi3.NewIntegerSchema(), "With 503, if too many requests are in progress: the seconds to wait.")}
+	refusal := response("The request is refused.", object(api.Error{}))
+	refusal.Headers = openapi3.Headers{inspect.ErrorHeader: header(openapi3.NewStringSchema(), "The kind of the error, such as unknown-map or unknown-key.")}
+	failure.Headers[inspect.ErrorHeader] = refusal.Headers[inspect.ErrorHeader]
 	success := response("Success.", described.answer)
 	if described.warns {
 		success.Headers = openapi3.Headers{inspect.WarningHeader: header(openapi3.NewStringSchema(), "The map is not filled, so entries of the cluster may be missing.")}
@@ -92,7 +95,7 @@ func (g *generator) operation(route access.Route, described operation) *openapi3
 		success.Headers[inspect.FilterHeader] = header(openapi3.NewStringSchema(), "1 if the request has q. An agent of 0.8.0 ignores q, and does not send this header.")
 	}
 	o.Responses = openapi3.NewResponses(
-		openapi3.WithName("4XX", response("The request is refused.", object(api.Error{}))),
+		openapi3.WithName("4XX", refusal),
 		openapi3.WithName("5XX", failure))
 	o.AddResponse(http.StatusOK, success)
 	if described.probe {

@@ -102,6 +102,17 @@ func (p *Part) LocalMask(value []byte) (mask []byte) {
 	return mask
 }
 
+// MarkLocal sets in mask the bits of the Local fields that apply to a value in host form.
+func (p *Part) MarkLocal(mask, value []byte) {
+	for i := range p.fields {
+		if f := &p.fields[i]; f.kind == Local && f.applies(value) {
+			for j := range f.bytes {
+				mask[f.at+j] |= f.own(j)
+			}
+		}
+	}
+}
+
 // Monotonic returns a function that converts nanoseconds of the host's monotonic clock to a
 // Field.Unit. It returns nil if the unit is invalid, or needs jiffies that are not known.
 func (h *Host) Monotonic(unit string) func(ns int64) uint64 {

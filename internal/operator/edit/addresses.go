@@ -23,9 +23,9 @@ const minWideBits = 5
 
 const (
 	doubtHostBits keytext.Doubt = "the prefix has host bits: write its first address or a longer prefix, and check whether the file is cut off"
-	doubtMember   keytext.Doubt = "it covers the address of a member, which a block would cut off: add --except members, or --strict=false for a list of allowed addresses"
+	doubtMember   keytext.Doubt = "it covers the address of a member, which a block would cut off: add --except members, or --allow=members for a list of allowed addresses"
 	warnMember    keytext.Doubt = "it covers the address of a member, which a block would cut off"
-	warnMapped    keytext.Doubt = "this IPv4 address is stored as an IPv6 address, which no IPv4 packet has: unless the program maps its addresses, write it to the map for IPv4, too"
+	warnMapped    keytext.Doubt = "this IPv4 address is taken as an IPv6 address, which no IPv4 packet has: unless the program maps its addresses, repeat the command for the map for IPv4"
 )
 
 var errExpanded = fmt.Errorf("each key that a prefix stands for counts as a line, and %w", ErrTooLarge)
@@ -145,7 +145,7 @@ func (l *list) addPrefix(text string, prefix netip.Prefix, value []byte, line in
 		l.doubts.add(doubtHostBits, line, func() string { return fmt.Sprintf("key %q, which is %s", keytext.Shorten(text), masked) })
 	}
 	l.doubts.add(f.Declared.OfAddress(&f.Key), line, func() string { return keytext.Name("key", text, nil, &f.Key) })
-	if f.HasIPv4Map && masked.Addr().Is4In6() && value != nil && !l.wasRead() {
+	if f.HasIPv4Map && masked.Addr().Is4In6() && !l.wasRead() {
 		l.warnings.add(warnMapped, line, quoted("key", text))
 	}
 	if _, overlaps := l.except.overlap(masked); !overlaps {
@@ -187,7 +187,7 @@ func (l *list) addPart(p netip.Prefix, value []byte, line int) error {
 		}
 		return err
 	}
-	if coversMember {
+	if coversMember && value != nil {
 		l.doubts.add(doubtMember, line, f.covering(p))
 	}
 	hostBits := p.Addr().BitLen() - p.Bits()

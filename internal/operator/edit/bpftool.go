@@ -16,7 +16,7 @@ import (
 )
 
 const doubtCPUs keytext.Doubt = "its CPUs have different values: declare the fields that differ as count or local, " +
-	"or add --strict=false to give all CPUs the most frequent value"
+	"or add --allow=cpus to give all CPUs the most frequent value"
 
 // bpftoolAbsent is the error that bpftool prints for an element that was deleted during the dump.
 const bpftoolAbsent = "No such file or directory"

@@ -18,8 +18,9 @@ import (
 // struct has changed.
 
 const (
-	doubtHexWins keytext.Doubt = "the text contradicts the hex: edit both or remove the text, or edit the output of 'dump -o typed' instead"
-	doubtShared  keytext.Doubt = "it contradicts shared_key or shared_value: undo the edit, and edit the output of 'dump -o typed' instead"
+	doubtHexWins  keytext.Doubt = "the text contradicts the hex: edit both or remove the text, or edit the output of 'dump -o typed' instead"
+	doubtTextWins keytext.Doubt = "the text contradicts the hex: if you have edited the hex, remove the text. If the map's type has changed since the dump, add --allow=text to load the text"
+	doubtShared   keytext.Doubt = "it contradicts shared_key or shared_value: undo the edit, and edit the output of 'dump -o typed' instead"
 )
 
 // dumpedPart is a key or a value of a dump. Now is nil if the part fits the map in no way.
@@ -78,6 +79,9 @@ func (l *list) readPart(what, digits, text string, size int, by *layout.Layout, 
 		return p, fmt.Errorf("the %s is of another layout, and does not fit the map's type (%w): correct %[1]s_text in the dump, or remove the entry", what, err)
 	case len(c.Places) == 0:
 		return p, fmt.Errorf("the %s %s has no member of the map's type: check that the dump is of this map", what, keytext.Shorten(text))
+	}
+	if !reshaped { // An edit of the hex looks like renumbered enums, or like members of another size.
+		l.doubts.add(doubtTextWins, line, quoted(what+"_text", text))
 	}
 	for _, name := range c.Gone {
 		l.noteLeftOut(what + "." + name)

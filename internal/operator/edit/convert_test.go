@@ -57,7 +57,7 @@ func TestValueOfAnotherLayout(t *testing.T) {
 		}
 	}
 	got := parsed(t, typedFormat(u16, structOf("a:2 b:1")), dumpLine("0700", "7", "010200", "{a: 1, b: 2}"), "")
-	if got != "0700=010002 0 skipped" {
+	if !strings.HasPrefix(got, "0700=010002 0 skipped") || !strings.Contains(got, "--allow=text") {
 		t.Errorf("members that have traded their sizes: %s", got)
 	}
 }
@@ -65,8 +65,8 @@ func TestValueOfAnotherLayout(t *testing.T) {
 func TestDumpFollowsNamesOfEnums(t *testing.T) {
 	value := structOf("action:1 id:1")
 	value.Fields[0].Layout = layout.Layout{Kind: layout.Enum, Bytes: 1, Names: []layout.Name{{Name: "LOG", Value: 1}, {Name: "DROP", Value: 2}}}
-	if got := parsed(t, typedFormat(u16, value), dumpLine("0700", "7", "0109", "{action: DROP, id: 9}"), ""); got != "0700=0209 0 skipped" {
-		t.Errorf("after a renumbering: %s", got)
+	if got := parsed(t, typedFormat(u16, value), dumpLine("0700", "7", "0109", "{action: DROP, id: 9}"), ""); !strings.HasPrefix(got, "0700=0209 0 skipped") || !strings.Contains(got, "--allow=text") {
+		t.Errorf("after a renumbering, which looks like an edit of the hex: %s", got)
 	}
 	if got := parsed(t, typedFormat(u16, value), dumpLine("0700", "7", "0108", "{action: DROP, id: 9}"), ""); !strings.Contains(got, "contradicts") {
 		t.Errorf("after an edit: %s", got)

@@ -3,6 +3,7 @@ package edit
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -21,6 +22,19 @@ func Lenient(ctx context.Context) context.Context { return context.WithValue(ctx
 
 // IsLenient reports whether ctx comes from Lenient.
 func IsLenient(ctx context.Context) bool { return ctx.Value(lenientKey{}) != nil }
+
+// allow parses Options.Allow. Each word answers one doubt, so that a script keeps all other checks.
+func (l *list) allow(words string) error {
+	answers := map[string]keytext.Doubt{"members": doubtMember, "columns": doubtNextColumn, "cpus": doubtCPUs,
+		"hex": doubtHexOrTyped, "text": doubtTextWins, "untyped": doubtUntyped}
+	for _, word := range strings.Fields(strings.ReplaceAll(words, ",", " ")) {
+		if answers[word] == "" {
+			return fmt.Errorf("--allow %q: want one of %s", keytext.Shorten(word), strings.Join(slices.Sorted(maps.Keys(answers)), ", "))
+		}
+		l.allowed = append(l.allowed, answers[word])
+	}
+	return nil
+}
 
 // doubts keeps the first case of each kind of doubt, and counts the rest.
 type doubts []doubtCase
@@ -71,6 +85,7 @@ func (m *Map) judge(ctx context.Context, l *list) error {
 	if err := reader.each(ctx, len(l.questions), func(it Iteration, i int) { l.questions[i](it) }); err != nil {
 		return err
 	}
+	l.doubts = slices.DeleteFunc(l.doubts, func(c doubtCase) bool { return slices.Contains(l.allowed, c.doubt) })
 	if len(l.doubts) == 0 || IsLenient(ctx) {
 		return nil
 	}

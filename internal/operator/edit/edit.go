@@ -32,6 +32,7 @@ type Options struct {
 	Except, Column         string
 	Counters, Typed        bool
 	Delete                 bool
+	Allow                  string
 }
 
 // Report is the result of a write.
@@ -99,6 +100,7 @@ func (m *Map) Put(ctx context.Context, key, value string, o Options) (Report, er
 	if err != nil {
 		return Report{}, m.badInput(err)
 	}
+	l.checkMembers(value, parsed)
 	if l.source != nil {
 		l.noteExpires(0)
 		l.notePorts(0)
@@ -111,6 +113,10 @@ func (m *Map) listFor(o Options) (*list, error) {
 	l := newList(&m.Format)
 	l.options = m.Options
 	l.setsCounters = o.Counters
+	l.deletes = o.Delete
+	if err := l.allow(o.Allow); err != nil {
+		return nil, m.badInput(err)
+	}
 	if o.Counters {
 		return l, m.checkCounters()
 	}
@@ -134,9 +140,9 @@ func (m *Map) Delete(ctx context.Context, key string) (Report, error) {
 // Load writes the entries of a list of keys, of a dump or of typed JSON. If it is interrupted, the
 // Report has the counts so far.
 func (m *Map) Load(ctx context.Context, file io.Reader, o Options) (Report, error) {
-	writesValues := o.Replace || o.Force || o.Counters || o.Value+o.Except+o.Column != ""
+	writesValues := o.Replace || o.Force || o.Counters || o.Value != ""
 	if o.Delete && writesValues {
-		return Report{}, m.badInput(errors.New("a batch of deletes takes none of replace, force, counters, value, except and column: leave them out"))
+		return Report{}, m.badInput(errors.New("a batch of deletes takes none of replace, force, counters and value: leave them out"))
 	}
 	if o.Replace && m.Unfilled != "" {
 		return Report{}, fmt.Errorf("map %s: this member cannot tell yet which entries --replace must delete (%s): run 'mapgossip status --wait 5m' first", m.Name, m.Unfilled)
@@ -147,7 +153,7 @@ func (m *Map) Load(ctx context.Context, file io.Reader, o Options) (Report, erro
 	}
 	renewer := writer{Map: m, list: l, onlyRenews: true, report: Report{Map: m.Name}}
 	var renew func() error
-	if m.Renews && !o.DryRun && m.checkOptions(true, false) == nil {
+	if m.Renews && !o.DryRun && !o.Delete && m.checkOptions(true, false) == nil {
 		renew = func() error { return renewer.renewBatch(ctx) }
 	}
 	fault := l.read(ctx, file, o, renew)
@@ -297,7 +303,7 @@ func (m *Map) checkCapacity(ctx context.Context, l *list) error {
 		})
 		if free < 0 {
 			return m.badInput(atLine(int(l.lines[next-1]),
-				fmt.Errorf("the key does not fit, because the map's capacity is %d, with %d in use: delete entries, or raise max_entries", m.Format.Capacity, entries)))
+				fmt.Errorf("the key does not fit, because %s, with %d in use: delete entries, or raise max_entries", m.Format.capacityText(), entries)))
 		}
 	}
 	return err

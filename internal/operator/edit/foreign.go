@@ -32,6 +32,9 @@ var (
 	errMarkup       = errors.New("the file is HTML or XML, probably an error page: download the list itself, and let 'curl -f' fail on errors")
 )
 
+// addressFilter makes jq print each string that is an address or a prefix, whatever its name.
+const addressFilter = `.. | strings | select(test("^[0-9a-f]*([0-9]([.][0-9]+){3}|:[0-9a-f:]*(:|:[0-9a-f]+:[0-9a-f]+):[0-9a-f:]*|::[0-9a-f:]*)(/[0-9]+)?$"))`
+
 // explainFile returns an error that names the file's format if it is recognizably not a list of
 // keys, or else nil. head is the start of the file.
 func explainFile(head string) error {
@@ -41,7 +44,7 @@ func explainFile(head string) error {
 	case strings.HasPrefix(head, "<"):
 		return errMarkup
 	case anyJSON.MatchString(head):
-		return errors.New("the file is JSON, and has no entries with key and value: extract one key a line, such as with jq -r '.cidr // empty'")
+		return errors.New("the file is JSON, and has no entries with key and value: extract one key a line, such as with jq -r '" + addressFilter + "'")
 	}
 	return nil
 }
@@ -64,6 +67,8 @@ func explainTool(head string) error {
 }
 
 const doubtColumn keytext.Doubt = "the text after ; or # can be a comment or a further column: put a blank before a comment, or use --column"
+
+const doubtNextColumn keytext.Doubt = "the next column has an address, too, so the row may be a range or a list: write one prefix or address in each line, or add --allow=columns to load this column alone"
 
 // A keyFinder returns the text of the key in a line, or "" if the line has none.
 type keyFinder func(line string, number int) (string, error)
@@ -89,7 +94,7 @@ func (l *list) columnKeys(column string) (keyFinder, error) {
 	}
 	first := true
 	separator := rune(0)
-	return func(line string, _ int) (string, error) {
+	return func(line string, number int) (string, error) {
 		text := strings.TrimSpace(strings.TrimLeft(line, "#;"))
 		// If semicolons separate the columns, a leading semicolon is an empty cell and not a comment.
 		isComment := strings.HasPrefix(line, "#") || strings.HasPrefix(line, ";") && (first && strings.HasPrefix(line, "; ") || !first && separator != ';')
@@ -98,6 +103,7 @@ func (l *list) columnKeys(column string) (keyFinder, error) {
 		}
 		if !isComment {
 			text = line
+			l.rows++
 		}
 		if first {
 			separator = separatorOf(text)
@@ -119,6 +125,9 @@ func (l *list) columnKeys(column string) (keyFinder, error) {
 		first = false
 		if mayBeHeading && !strings.ContainsAny(cell, ".:") && !l.isKey(cell) {
 			return "", nil
+		}
+		if index < len(cells) && keytext.ParsePrefix(cell).IsValid() && keytext.ParsePrefix(cells[index]).IsValid() {
+			l.doubts.add(doubtNextColumn, number, quoted("the row", line))
 		}
 		return cell, nil
 	}, nil

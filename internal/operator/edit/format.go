@@ -20,17 +20,25 @@ type Format struct {
 	Shape      mapwatch.Shape
 	Key, Value layout.Layout // Key and Value are the BTF layouts with the map's declarations. They may be unknown.
 	// DumpKey and DumpValue lack the declarations, on which the texts of a dump do not depend.
-	DumpKey, DumpValue layout.Layout
-	Declared           keytext.Declaration
-	Members            []Member // Members are needed to notice a key that covers a member's address.
-	HasIPv4Map         bool     // HasIPv4Map means that the agent also has a map of IPv4 addresses.
+	DumpKey, DumpValue     layout.Layout
+	Declared               keytext.Declaration
+	Members                []Member // Members are needed to notice a key that covers a member's address.
+	HasIPv4Map, HasIPv6Map bool     // These mean that this map or another one of the agent takes such addresses.
 	// Fields converts elements to the shared form, which members exchange. It is nil if that form
 	// equals the host form.
-	Fields   *hostmap.Translated
-	Capacity int // Capacity is how many shared elements the agent can write into the kernel map.
+	Fields           *hostmap.Translated
+	Capacity         int  // Capacity is how many shared elements the agent can write into the kernel map.
+	CapacityOfOthers bool // CapacityOfOthers means that Capacity is that of most members, which is less than this host's.
 	// DefaultValue replaces a missing value. Without it, the error names ValueExample. Both come
 	// from the map's profile, and may be empty.
 	DefaultValue, ValueExample string
+}
+
+func (f *Format) capacityText() string {
+	if f.CapacityOfOthers {
+		return fmt.Sprintf("the map's capacity on most members is %d", f.Capacity)
+	}
+	return fmt.Sprintf("the map's capacity is %d", f.Capacity)
 }
 
 // maxExampleBytes is the size of the largest value for which an error makes up an example.
@@ -78,10 +86,10 @@ func (l *list) read(ctx context.Context, file io.Reader, o Options, renew func()
 	in := newLines(ctx, file)
 	head := in.head()
 	ofBpftool := !o.Typed && !o.Delete && bpftoolDump.MatchString(head)
-	l.isDump = o.Typed || o.Delete || ofBpftool || l.isJSON(head, o)
+	l.isDump = o.Typed || ofBpftool || l.isJSON(head, o)
 	switch {
 	case !l.isDump:
-		if value == nil && l.format.DefaultValue != "" {
+		if value == nil && l.format.DefaultValue != "" && !o.Delete {
 			value, err = l.value(l.format.DefaultValue)
 			if err != nil {
 				return err
@@ -149,6 +157,11 @@ func (l *list) readList(in *lines, column string, value []byte, renew func() err
 		return fault
 	case in.number+l.expanded > maxLines:
 		return errExpanded
+	case l.len()+l.excepted > 0, l.otherFamily > 0 && l.format.HasIPv4Map && l.format.HasIPv6Map:
+	case l.otherFamily > 0:
+		return errors.New("all addresses are of the other IP version, for which the agent has no map: if this map holds both, write IPv4 as your program does, such as ::ffff:192.0.2.0/120")
+	case l.rows > 0:
+		return fmt.Errorf("no row has a key in column %s: check --column, and whether the file is complete", column)
 	}
 	if tool := explainTool(head); tool != nil && column == "" { // Any line is a key where keys are strings.
 		l.doubts.add(keytext.Doubt(tool.Error()), 0, func() string { return "each line would be a key" })
@@ -166,7 +179,7 @@ func (l *list) addLine(find keyFinder, line string, value []byte, number int) er
 		l.otherFamily++
 	case err != nil:
 		return err
-	case value == nil:
+	case value == nil && !l.deletes:
 		return l.format.missingValue("a list has only keys: give their value with --value")
 	}
 	return nil

@@ -17,7 +17,7 @@ import (
 )
 
 func formatOf(mapType string, keyBytes int, key layout.Layout) *Format {
-	return &Format{Shape: mapwatch.Shape{Type: mapType, KeyBytes: keyBytes, ValueBytes: 1, MaxEntries: 100}, Key: key, Capacity: 100}
+	return &Format{Shape: mapwatch.Shape{Type: mapType, KeyBytes: keyBytes, ValueBytes: 1, MaxEntries: 100}, Key: key, Capacity: 100, HasIPv4Map: true, HasIPv6Map: true}
 }
 
 var (
@@ -203,4 +203,28 @@ func FuzzRead(f *testing.F) {
 			t.Fatalf("the keys %x do not read back: %v", l.keys, err)
 		}
 	})
+}
+
+// TestListWithoutAKey loads into an agent's only map, which is for IPv4.
+func TestListWithoutAKey(t *testing.T) {
+	only := *trie
+	only.HasIPv6Map = false
+	for _, c := range []struct {
+		file string
+		o    Options
+		want string
+	}{
+		{"\n# nobody today\n", Options{}, "0 skipped"},
+		{"# ip,hits\n", Options{Column: "1"}, "0 skipped"},
+		{"192.0.2.1\n", Options{Except: "192.0.2.0/24"}, "0 skipped"},
+		{"2001:db8::1\n", Options{}, "the other IP version"},
+		{"deny 192.0.2.7;\ndeny 192.0.2.8;\n", Options{Column: "2"}, "no row has a key in column 2"},
+		{"Forbidden\n", Options{Column: "1"}, "no row has a key in column 1"},
+		{"192.0.2.0\t192.0.2.255\t24\n", Options{Column: "1"}, "--allow=columns"},
+	} {
+		c.o.Value = "01"
+		if got := parsedWith(t, &only, c.file, c.o); !strings.Contains(got, c.want) {
+			t.Errorf("%q: got %s, want %s", c.file, got, c.want)
+		}
+	}
 }

@@ -15,7 +15,7 @@ import (
 // This file tells typed JSON from a dump in hex, and both from a list. Release 0.7.0 has read typed
 // JSON only with Options.Typed, so a file counts as typed only if that release has refused it.
 
-const doubtHexOrTyped keytext.Doubt = "it has one meaning as typed JSON and another one as a dump in hex: add --typed (typed=1) for the first, or --strict=false for the second"
+const doubtHexOrTyped keytext.Doubt = "it has one meaning as typed JSON and another one as a dump in hex: add --typed (typed=1) for the first, or --allow=hex for the second"
 
 var (
 	// dumpStart needs a member, because a key in a list may be in braces, too.
@@ -34,7 +34,7 @@ func (l *list) isJSON(head string, o Options) bool {
 	// The key of a list may be a struct whose members have the names of an entry's.
 	first, _, _ := strings.Cut(strings.ReplaceAll(head, "\r", "\n"), "\n")
 	first = trimInvisible(withoutComment(first))
-	listHasValue := o.Value != "" || l.format.DefaultValue != ""
+	listHasValue := !o.Delete && (o.Value != "" || l.format.DefaultValue != "")
 	return !listHasValue || !strings.Contains(first, `"`) || !l.isKey(first)
 }
 

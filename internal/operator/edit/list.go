@@ -37,7 +37,9 @@ type list struct {
 	isDump, isPut         bool
 	ofFormerLayout        bool // See Map.LoadedFormerLayout.
 	refused               bool // refused means that a line was bad, and the rest is read only for renewals.
+	deletes               bool // deletes is Options.Delete.
 	otherFamily, excepted int
+	rows                  int // rows counts the rows of a table, also those without a key.
 	expanded              int // expanded counts the keys that prefixes stand for, beyond one for each line.
 	spellings             spellings
 	leftOut               []string // leftOut names the struct members of a dump that are not loaded.
@@ -47,6 +49,7 @@ type list struct {
 	versions        map[int]crdt.Version // versions has those that the entries of a saved dump keep, by the key's index.
 
 	doubts    doubts
+	allowed   []keytext.Doubt // allowed has the doubts that Options.Allow answers.
 	questions []question
 	warnings  doubts // warnings are about input that is stored as it was meant.
 
@@ -185,7 +188,7 @@ func (l *list) add(key, value []byte, line int) error {
 		return nil
 	}
 	if len(value) > 0 && l.len() >= l.format.Capacity {
-		return fmt.Errorf("%w, because the map's capacity is %d: shorten the list, or raise max_entries", errFull, l.format.Capacity)
+		return fmt.Errorf("%w, because %s: shorten the list, or raise max_entries", errFull, l.format.capacityText())
 	}
 	l.last = l.len()
 	l.keys, l.valueOf, l.lines = append(l.keys, key...), append(l.valueOf, l.addValue(value)), append(l.lines, uint32(line))

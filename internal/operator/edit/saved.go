@@ -15,7 +15,7 @@ import (
 // conversion by hand, so its entries keep their versions. With new ones, they would undo each change
 // that was made since, on either side of the roll-out.
 
-const doubtUntyped keytext.Doubt = "the agent has saved it without types: check what its bytes mean in the map's layout, and add --strict=false to load them as they are"
+const doubtUntyped keytext.Doubt = "the agent has saved it without types: check what its bytes mean in the map's layout, and add --allow=untyped to load them as they are"
 
 // savedVersion is what a load reads of an inspect.SavedEntry, besides its time.
 type savedVersion struct {
