@@ -26,6 +26,7 @@ maps:
 #    percpu: same        # per-CPU maps need it. same: rules, which all CPUs have; any: connections
 #    key: ipv4           # or ipv4-host-order, ipv6, prefix, port, port-host-order, mac, text. Default: none
 #    loader: fresh       # counters of a new map begin at zero. copies: with the old numbers. Default: a guess
+#    history: off        # keep nothing of what changes have replaced, so no undo. Default: on
 #    idle-timeout: 30m   # the longest time for which your program keeps an idle connection. Default: off
 #    refresh: 20s        # how often an element is sent if only its time and local fields change. Default: off
 #    expire: 30m         # delete what no host has written or refreshed for this long. Default: never

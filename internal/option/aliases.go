@@ -40,6 +40,7 @@ const (
 	DeletesNone      = option.DeletesNone
 	ApplyNow         = option.ApplyNow
 	ApplyTakeover    = option.ApplyTakeover
+	HistoryOff       = option.HistoryOff
 	PerCPUSame       = option.PerCPUSame
 	PerCPUAny        = option.PerCPUAny
 	PerCPUSum        = option.PerCPUSum

@@ -57,7 +57,7 @@ func TestSettingsOfMaps(t *testing.T) {
 	}
 	var help strings.Builder
 	for _, group := range []struct{ heading, names string }{
-		{"For a list", "key expire profile"},
+		{"For a list", "key expire history profile"},
 		{"For connections that must survive a failover", "idle-timeout keeps free group apply"},
 		{"For a new version of your program", "convert"},
 		{"To share less", "direction events only members exclude"},

@@ -59,8 +59,9 @@ func TestEachOptionHasCells(t *testing.T) {
 		"fields", "into", "inner", "percpu: same", "percpu: any", "percpu: sum", // Kinds and shapes have these.
 		"key", "types", "profile", "exclude", "members", // These name bytes, or choose options and maps.
 		"convert", "loader", // Each cell changes its struct with the defaults. The tests of node have the other values.
-		"group", // The order of updates leaves no trace in a kernel map.
-		"timer", // It needs a program with a callback, which test/e2e/nat has.
+		"history", // It leaves no trace in a kernel map.
+		"group",   // The order of updates leaves no trace in a kernel map.
+		"timer",   // It needs a program with a callback, which test/e2e/nat has.
 	}
 	for _, o := range options() {
 		covered = append(covered, string(o))
