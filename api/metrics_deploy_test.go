@@ -217,7 +217,9 @@ func TestAlerts(t *testing.T) {
 		if !slices.Contains([]string{"critical", "warning", "info"}, a.fields["severity"]) {
 			t.Errorf("alert %s: severity %q", a.name, a.fields["severity"])
 		}
-		if a.fields["for"] == "" || !strings.Contains(a.fields["summary"], "{{ $labels.instance }}") || !strings.HasSuffix(a.fields["description"], ".") || len(a.fields["description"]) < 100 {
+		ofCluster := strings.Contains(a.fields["expr"], "by (job, namespace, cluster_id,")
+		located := ofCluster || strings.Contains(a.fields["summary"], "{{ $labels.instance }}")
+		if a.fields["for"] == "" || !located || !strings.HasSuffix(a.fields["description"], ".") || len(a.fields["description"]) < 100 {
 			t.Errorf("alert %s: want for, a summary with the instance and a description with what to do: %q", a.name, a.fields)
 		}
 		if byInstance.MatchString(a.fields["expr"]) {

@@ -120,7 +120,7 @@ func TestMetricsFromStart(t *testing.T) {
 			}
 		}
 		for name, s := range all {
-			if slices.Contains(s.labels, labelMap) && name != prefix+"map_info" && (len(s.series) != 2 || slices.Sorted(maps.Keys(s.series))[1] != "later") {
+			if slices.Contains(s.labels, labelMap) && name != prefix+"map_info" && (len(s.series) != 2 || strings.TrimSpace(slices.Sorted(maps.Keys(s.series))[1]) != "later") {
 				t.Errorf("%s has the series %v, want one each map", name, s.series)
 			}
 			if s.kind == "gauge" {

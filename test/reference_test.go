@@ -181,13 +181,13 @@ func metricsPage(t *testing.T) string {
 }
 
 const seriesAboutMembers = "\n## Series about other members\n\n" +
-	"Each other member has four series with the label `member`, and one more for each map. Among 1,000 hosts, that makes 5 million series. " +
+	"Each other member has five series with the label `member`, and one more for each map. Among 1,000 hosts, that makes 6 million series. " +
 	"`/metrics?members=few` limits these series to two groups:\n\n" +
 	"- **The host's neighbours,** with which it compares its maps itself. Up to 32 members, all living members are neighbours. " +
 	"In a larger cluster, a host has up to six, and up to six more for each map that only some members have.\n" +
 	"- **Up to eight members that are dead or not in sync.** Such a member keeps its place until 10 minutes after its trouble has ended, " +
 	"and further members wait for a free place. `mapgossip members` lists all.\n\n" +
-	"All other metrics still cover the whole cluster, so no alert depends on the parameter. `members=all` is the default.\n"
+	"`mapgossip_member_dead` needs no such place, and names the first 64 dead members by node ID. All other metrics still cover the whole cluster. `members=all` is the default.\n"
 
 func alertsPage(t *testing.T) string {
 	var b strings.Builder

@@ -10,7 +10,7 @@
 #
 # One Prometheus may scrape several clusters, even with the same job and instance, as two releases
 # of the chart on one node have. So a rule keeps all labels of a target: it joins with "ignoring"
-# and sums with "without".
+# and sums with "without". An alert about a whole cluster has only job, namespace and cluster_id.
 #
 # Severities: critical, hosts serve different data or none: wake somebody;
 # warning, they will if it goes on: within the day; info: to know.
@@ -67,13 +67,13 @@ groups:
           description: "The members may not hold the same entries. A member is down, is missing a map or entries, or has different entries; no host or several hosts are active; or a pin is stale, or no pattern matches a map. `mapgossip status` names the member, the reason and what to do; `mapgossip diff` shows what differs. If a member is gone for good, run `mapgossip remove MEMBER`."
 
       - alert: MapgossipMemberDead
-        expr: mapgossip_members{state="dead"} > 0
+        expr: sum by (job, namespace, cluster_id, member) (mapgossip_member_dead * ignoring (member, cluster_id) group_left (cluster_id) mapgossip_cluster_info) > 0
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $value }} members are dead for mapgossip on {{ $labels.instance }}"
-          description: "These members have crashed or are cut off. `mapgossip members` names them. Check whether their agents run, and whether TCP and UDP of --bind pass in both directions. A member stops counting when the DNS name of a seed no longer lists it, at the latest after --forget-after; `mapgossip remove MEMBER` ends the wait at once."
+          summary: "Member {{ $labels.member }} of mapgossip is dead, as {{ $value }} of the others report"
+          description: "The member has crashed or is cut off. If only one host of several reports that, the reporting host may be the one that is cut off: `mapgossip_member_dead` names it. Check whether the agent runs, and whether TCP and UDP of --bind pass in both directions. A member stops counting when the DNS name of a seed no longer lists it, at the latest after --forget-after; `mapgossip remove MEMBER` ends the wait at once."
 
       - alert: MapgossipConflict
         expr: mapgossip_conflicts > 0
@@ -220,6 +220,17 @@ groups:
         annotations:
           summary: "Deletes of map {{ $labels.map }} wait for a member, on {{ $labels.instance }}"
           description: "Tombstones stay in memory until every member has them. `held_back_by` in `mapgossip maps -o json` names the member, or the seed that was never reached. Restart that host's agent. If the host is gone for good, run `mapgossip remove MEMBER`, or remove the seed from --join. Otherwise the wait ends after --forget-after."
+
+      - alert: MapgossipPurge
+        # Members may differ in the number and the authors, so neither is a label of the alert. A
+        # loader that empties and refills its map is done before the alert fires.
+        expr: max by (job, namespace, cluster_id, map) (mapgossip_map_purged_entries * ignoring (map, by, cluster_id) group_left (cluster_id) mapgossip_cluster_info) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $value }} entries of map {{ $labels.map }} were deleted or overwritten on all hosts{{ range printf `topk(1, mapgossip_map_purged_entries{map=%q} and ignoring (map, by, cluster_id) mapgossip_cluster_info{cluster_id=%q})` $labels.map $labels.cluster_id | query }}, by {{ .Labels.by }}{{- end }}"
+          description: "Most of the map was deleted or overwritten within a minute. If that was a mistake, stop the program that did it. `mapgossip status` on any member names the authors, and prints the `mapgossip undo` command that restores the entries."
 
       - alert: MapgossipLoadRefused
         # The window bridges the runs of an hourly feed. The gauge is for a list that nobody loads

@@ -12,6 +12,9 @@ tests:
       - {series: 'mapgossip_in_sync{job="mapgossip",instance="lb-1"}', values: "0x120"}
       - {series: 'mapgossip_members{job="mapgossip",instance="lb-1",state="alive"}', values: "1x120"}
       - {series: 'mapgossip_members{job="mapgossip",instance="lb-1",state="dead"}', values: "1x120"}
+      - {series: 'mapgossip_member_dead{job="mapgossip",instance="lb-1",member="lb-2"}', values: "1x120"}
+      - {series: 'mapgossip_map_purged_entries{job="mapgossip",instance="lb-1",map="acl"}', values: "0x120"}
+      - {series: 'mapgossip_map_purged_entries{job="mapgossip",instance="lb-2",map="bans",by="lb-2"}', values: "50x120"}
       - {series: 'mapgossip_state_error{job="mapgossip",instance="lb-1"}', values: "0x120"}
       - {series: 'mapgossip_conflicts{job="mapgossip",instance="lb-1"}', values: "0x120"}
       - {series: 'mapgossip_splits{job="mapgossip",instance="lb-1"}', values: "0x120"}
@@ -108,7 +111,8 @@ tests:
           - {labels: '{alertname="MapgossipNotReady",instance="lb-2"}', value: 1}
           - {labels: '{alertname="MapgossipStateNotKept",instance="lb-2"}', value: 1}
           - {labels: '{alertname="MapgossipNotInSync",instance="lb-1"}', value: 1}
-          - {labels: '{alertname="MapgossipMemberDead",instance="lb-1"}', value: 1}
+          - {labels: '{alertname="MapgossipMemberDead"}', value: 1}
+          - {labels: '{alertname="MapgossipPurge",map="bans"}', value: 1}
           - {labels: '{alertname="MapgossipConflict",instance="lb-2"}', value: 1}
           - {labels: '{alertname="MapgossipSplit",instance="lb-2"}', value: 1}
           - {labels: '{alertname="MapgossipClockOff",instance="lb-2"}', value: 1}
@@ -244,3 +248,47 @@ tests:
         expr: count by (alertname, instance) (ALERTS)
         exp_samples:
           - {labels: '{alertname="MapgossipLoadRefused",instance="lb-2"}', value: 1}
+
+  # Each dead host has one alert in its cluster, however many members report it. h5 returns in time.
+  - interval: 1m
+    input_series:
+      - {series: 'mapgossip_cluster_info{job="mapgossip",instance="a-1",pod="a1",cluster_id="a"}', values: "1x20"}
+      - {series: 'mapgossip_cluster_info{job="mapgossip",instance="a-2",pod="a2",cluster_id="a"}', values: "1x20"}
+      - {series: 'mapgossip_cluster_info{job="mapgossip",instance="b-1",pod="b1",cluster_id="b"}', values: "1x20"}
+      - {series: 'mapgossip_member_dead{job="mapgossip",instance="a-1",pod="a1",member="h3"}', values: "1x20"}
+      - {series: 'mapgossip_member_dead{job="mapgossip",instance="a-2",pod="a2",member="h3"}', values: "1x20"}
+      - {series: 'mapgossip_member_dead{job="mapgossip",instance="a-2",pod="a2",member="h4"}', values: "1x20"}
+      - {series: 'mapgossip_member_dead{job="mapgossip",instance="a-2",pod="a2",member="h5"}', values: "1x5 0x14"}
+      - {series: 'mapgossip_member_dead{job="mapgossip",instance="b-1",pod="b1",member="h3"}', values: "1x20"}
+    promql_expr_test:
+      - eval_time: 12m
+        expr: count by (alertname, cluster_id, member) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="MapgossipMemberDead",cluster_id="a",member="h3"}', value: 1}
+          - {labels: '{alertname="MapgossipMemberDead",cluster_id="a",member="h4"}', value: 1}
+          - {labels: '{alertname="MapgossipMemberDead",cluster_id="b",member="h3"}', value: 1}
+
+  # The members of a differ about a purge, which is undone after 10 minutes. Cluster b has a purge of
+  # its own, and a loader that refills its map at once.
+  - interval: 1m
+    input_series:
+      - {series: 'mapgossip_cluster_info{job="mapgossip",instance="a-1",pod="a1",cluster_id="a"}', values: "1x20"}
+      - {series: 'mapgossip_cluster_info{job="mapgossip",instance="a-2",pod="a2",cluster_id="a"}', values: "1x20"}
+      - {series: 'mapgossip_cluster_info{job="mapgossip",instance="b-1",pod="b1",cluster_id="b"}', values: "1x20"}
+      - {series: 'mapgossip_map_purged_entries{job="mapgossip",instance="a-1",pod="a1",map="bans",by="h3"}', values: "498x10 stale"}
+      - {series: 'mapgossip_map_purged_entries{job="mapgossip",instance="a-2",pod="a2",map="bans",by="h3,h4"}', values: "500x10 stale"}
+      - {series: 'mapgossip_map_purged_entries{job="mapgossip",instance="b-1",pod="b1",map="bans",by="h9"}', values: "900x10 stale"}
+      - {series: 'mapgossip_map_purged_entries{job="mapgossip",instance="b-1",pod="b1",map="acl",by="h9"}', values: "_x5 30 stale"}
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: MapgossipPurge
+        exp_alerts:
+          - exp_labels: {severity: critical, job: mapgossip, cluster_id: a, map: bans}
+            exp_annotations:
+              summary: "500 entries of map bans were deleted or overwritten on all hosts, by h3,h4"
+              description: &purge "Most of the map was deleted or overwritten within a minute. If that was a mistake, stop the program that did it. `mapgossip status` on any member names the authors, and prints the `mapgossip undo` command that restores the entries."
+          - exp_labels: {severity: critical, job: mapgossip, cluster_id: b, map: bans}
+            exp_annotations:
+              summary: "900 entries of map bans were deleted or overwritten on all hosts, by h9"
+              description: *purge
+      - {eval_time: 12m, alertname: MapgossipPurge, exp_alerts: []}

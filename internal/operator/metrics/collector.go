@@ -39,30 +39,31 @@ type series func(value float64, labels ...string)
 type observed struct {
 	status.Observation
 	others []status.Member // the other members that have not left, one per node ID; see also few
+	dead   []string        // the sorted node IDs of the dead members; see also few
 	states map[string]int  // the number of members in each state, including this member
 }
 
 // NewCollector returns a collector that calls observe once in each scrape. It is safe for concurrent
 // use if observe is.
 func NewCollector(observe func(context.Context) status.Observation) prometheus.Collector {
-	return newCollector(observe, func(o *observed) []status.Member { return o.others })
+	return newCollector(observe, func(*observed) {})
 }
 
 // NewBoundedCollector is NewCollector, but only neighbours and a few members in trouble have series
 // of their own. All counts and verdicts still cover the whole cluster.
 func NewBoundedCollector(observe func(context.Context) status.Observation) prometheus.Collector {
-	return newCollector(observe, (&few{troubled: make(map[string]time.Time)}).choose)
+	return newCollector(observe, (&few{troubled: make(map[string]time.Time)}).limit)
 }
 
-func newCollector(observe func(context.Context) status.Observation, choose func(*observed) []status.Member) collector {
-	return collector{observe, choose,
+func newCollector(observe func(context.Context) status.Observation, limit func(*observed)) collector {
+	return collector{observe, limit,
 		slices.Concat(stateFamilies(), memberFamilies(), mapFamilies(), captureFamilies(), applyFamilies(), networkFamilies()),
 		prometheus.NewDesc(prefix+"apply_lag_seconds", "Time from the stamp of another member's entry until this host's kernel map has it, by both hosts' clocks; entries from before the map was filled are left out.", []string{labelMap}, nil)}
 }
 
 type collector struct {
 	observe  func(context.Context) status.Observation
-	choose   func(*observed) []status.Member // choose returns the members that have series.
+	limit    func(*observed) // limit removes the members that have no series.
 	families []family
 	lag      *prometheus.Desc
 }
@@ -79,7 +80,13 @@ func (c collector) Describe(descs chan<- *prometheus.Desc) {
 func (c collector) Collect(metrics chan<- prometheus.Metric) {
 	o := &observed{Observation: c.observe(context.Background())}
 	o.others, o.states = others(o.Members)
-	o.others = c.choose(o)
+	for _, m := range o.others {
+		if m.State == "dead" {
+			o.dead = append(o.dead, m.Node)
+		}
+	}
+	slices.Sort(o.dead)
+	c.limit(o)
 	for _, f := range c.families {
 		if f.needsLoop && !o.Answered {
 			continue

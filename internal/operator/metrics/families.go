@@ -58,6 +58,17 @@ func memberFamilies() []family {
 					one(float64(o.states[state]), state)
 				}
 			}),
+		newFamily(prometheus.GaugeValue, "member_dead", "1 if the member has crashed or is cut off, and is expected back.", []string{labelMember},
+			func(o *observed, one series) {
+				for _, node := range o.dead {
+					one(1, node)
+				}
+				for _, m := range o.others {
+					if m.State != "dead" {
+						one(0, m.Node)
+					}
+				}
+			}),
 		ofMember("member_in_sync", "1 if the member is alive, has each map that it is to have, its entries are equal, its kernel maps hold them all, and another member could take over from it (mapgossip members says what is wrong).",
 			func(_ *observed, m status.Member) float64 { return truth(m.InSync) }),
 		ofMember("member_last_sync_seconds", "Time since the last comparison or complete exchange with the member; +Inf: none yet.",
@@ -123,6 +134,12 @@ func mapFamilies() []family {
 			func(m status.MapStatus) float64 { return float64(m.Tombstones) }),
 		mapFamily(prometheus.GaugeValue, "map_tombstones_held_back", "1 if deletes are remembered longer than necessary because they wait for a member or a seed.",
 			func(o *observed, m status.MapStatus) float64 { return truth(o.counts(m.HeldBackBy)) }),
+		needsLoop(newFamily(prometheus.GaugeValue, "map_purged_entries", "Entries that the members in the label have deleted or overwritten within a minute, if these were most of the map, until they are back.", []string{labelMap, "by"},
+			func(o *observed, one series) {
+				for _, m := range o.Maps {
+					one(float64(m.Purged), m.Name, m.PurgedBy)
+				}
+			})),
 		ofMap("map_load_refused", "1 if this agent has refused the last load into the map.",
 			func(m status.MapStatus) float64 { return truth(!m.LoadRefused.IsZero()) }),
 		mapCounter("loads_refused_total", "Loads into the map that this agent has refused for their input, without dry runs.",

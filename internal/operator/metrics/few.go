@@ -12,6 +12,8 @@ import (
 const (
 	// maxTroubled is how many members have series besides the neighbours.
 	maxTroubled = 8
+	// maxDead is how many members the metric member_dead names.
+	maxDead = 64
 	// troubleKept is how long a member keeps its place among these after its trouble has ended.
 	// Prometheus holds a series in memory for hours after its last sample. If a place were free at
 	// once, a roll-out would give every host series about every member, one after the other.
@@ -23,6 +25,13 @@ type few struct {
 	mu sync.Mutex
 	// troubled has, by node ID, when a scrape last found the member in trouble.
 	troubled map[string]time.Time
+}
+
+// limit removes the members that have no series. A dead member needs no place among the troubled
+// ones to be named, because its alert must not wait. All hosts name the same dead members.
+func (f *few) limit(o *observed) {
+	o.others = f.choose(o)
+	o.dead = o.dead[:min(len(o.dead), maxDead)]
 }
 
 // choose returns the neighbours among o.others, and up to maxTroubled members that are not in sync

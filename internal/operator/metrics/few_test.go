@@ -17,6 +17,7 @@ import (
 type fleet struct {
 	status.Observation
 	registry *prometheus.Registry
+	dead     []string // dead has the members that the last scrape called dead.
 }
 
 func newFleet() *fleet {
@@ -30,7 +31,8 @@ func newFleet() *fleet {
 	return f
 }
 
-// scrape lets 15 s pass, and returns the members that any series names, sorted.
+// scrape lets 15 s pass, and returns the members that any series names, sorted. A dead member
+// is not among them if only member_dead names it.
 func (f *fleet) scrape(t *testing.T) []string {
 	t.Helper()
 	f.Now = f.Now.Add(15 * time.Second)
@@ -39,10 +41,15 @@ func (f *fleet) scrape(t *testing.T) []string {
 		t.Fatal(err)
 	}
 	named := make(map[string]bool)
+	f.dead = nil
 	for _, family := range families {
 		for _, m := range family.GetMetric() {
 			for _, label := range m.GetLabel() {
-				if label.GetName() == labelMember {
+				switch {
+				case label.GetName() != labelMember:
+				case family.GetName() == prefix+"member_dead" && m.GetGauge().GetValue() == 1:
+					f.dead = append(f.dead, label.GetValue())
+				default:
 					named[label.GetValue()] = true
 				}
 			}
@@ -100,5 +107,24 @@ func TestFewInARollOut(t *testing.T) {
 	}
 	if most := len(f.Neighbours) + maxTroubled*int(1+f.Now.Sub(began)/troubleKept); len(named) > most {
 		t.Errorf("%d members have had series, want at most %d", len(named), most)
+	}
+}
+
+// TestFewNamesTheDead checks that a dead member is named while living members take all places.
+func TestFewNamesTheDead(t *testing.T) {
+	f := newFleet()
+	for i := range maxTroubled {
+		f.Members[i].InSync = false
+	}
+	f.scrape(t)
+	f.Members[900].InSync, f.Members[900].State = false, "dead"
+	if f.scrape(t); !slices.Equal(f.dead, []string{"n900"}) {
+		t.Errorf("the dead are %q", f.dead)
+	}
+	for i := 100; i < 400; i++ {
+		f.Members[i].InSync, f.Members[i].State = false, "dead"
+	}
+	if f.scrape(t); len(f.dead) != maxDead {
+		t.Errorf("the series name %d dead members", len(f.dead))
 	}
 }
