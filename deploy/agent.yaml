@@ -50,6 +50,8 @@ maps:
 #    profile: eupf       # the fields and options of a known program: 'mapgossip profiles' lists them
 #  - target: /sys/fs/bpf/lb/*
 #    exclude: ["*_stats"]    # pins that a pattern leaves out. Global variables of programs are left out anyway
+#  - target: /sys/fs/bpf/filter/bans
+#    writers: ["ctl-*"]  # the members whose changes count; the others act as with direction: receive. Default: all
 
 # Maps of which each host needs only its own elements. 'mapgossip rehearse' does not ask about them.
 #local: [/sys/fs/bpf/route_cache, "name:lb.bss"]

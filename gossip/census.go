@@ -108,10 +108,15 @@ func (n *Census) isFor(name string, r *member) bool {
 	// expected to have it.
 	meant := part.LeftOut && !part.Deaf
 	limit, limited := n.limits[name]
-	return !meant && (!limited || slices.ContainsFunc(limit, func(pattern string) bool {
-		matches, _ := path.Match(pattern, r.Node)
+	return !meant && (!limited || matchesNode(limit, r.Node))
+}
+
+// matchesNode reports whether a pattern of Part.Members matches a node ID.
+func matchesNode(patterns []string, node string) bool {
+	return slices.ContainsFunc(patterns, func(pattern string) bool {
+		matches, _ := path.Match(pattern, node)
 		return matches
-	}))
+	})
 }
 
 // isAlone reports whether only one of several members has the map, although the configuration does

@@ -2,6 +2,8 @@ package node
 
 import (
 	"cmp"
+	"fmt"
+	"hash/crc32"
 	"maps"
 	"slices"
 	"strings"
@@ -31,7 +33,7 @@ type deletionOption struct {
 	ruledOut bool
 }
 
-func deletionOptions(o option.MapOptions) [5]deletionOption {
+func deletionOptions(o option.MapOptions) [6]deletionOption {
 	text := func(d time.Duration) string {
 		if d == 0 {
 			return ""
@@ -45,7 +47,40 @@ func deletionOptions(o option.MapOptions) [5]deletionOption {
 		{"timer", "off", text(o.Timer), oneWay},
 		{"deletes", string(option.DeletesAll), string(o.Deletes), oneWay},
 		{"evict", string(option.EvictLocal), string(o.Evict), o.Direction == option.DirectionReceive || o.Events == option.EventsUpdate},
+		{"writers", "not set", writersText(o.Writers), false},
 	}
+}
+
+// maxWritersBytes keeps the text from deletionReport within the 255 bytes that members accept.
+const maxWritersBytes = 80
+
+// writersText returns the patterns of the option writers in a form that does not depend on their
+// order, or "". A long list ends with a checksum.
+func writersText(writers string) string {
+	if writers == "" {
+		return ""
+	}
+	patterns := strings.Split(writers, "\n")
+	slices.Sort(patterns)
+	text := strings.Join(slices.Compact(patterns), " ")
+	if len(text) > maxWritersBytes {
+		sum := fmt.Sprintf("... #%08x", crc32.ChecksumIEEE([]byte(text)))
+		text = text[:maxWritersBytes-len(sum)] + sum
+	}
+	return "[" + text + "]" // Without brackets, a pattern could read as deletionExempt or as a duration.
+}
+
+// differingOptions says in words in which options the members that share a map differ, or returns "".
+func (n *Node) differingOptions(name string) string {
+	text := deletionDifferences(n.cluster.Deletions(name))
+	unlisted := n.cluster.Unlisted(name)
+	if len(unlisted) == 0 {
+		return text
+	}
+	if text != "" {
+		text += "; "
+	}
+	return text + "the map is also replicated by " + phrase.Some(unlisted) + ", which this host's option members omits"
 }
 
 // deletionReport returns the text in which a member reports the options that delete. It is never empty.

@@ -54,19 +54,42 @@ func ValidName(what, name string, limit int) error {
 	return nil
 }
 
-// checkMembers returns an error if a line of Members is neither a node ID nor a valid pattern.
-func checkMembers(o MapConfig) error {
-	for _, line := range values(o.Members) {
+// checkNodes returns an error if a line of the named option is neither a node ID nor a valid pattern.
+func checkNodes(name, text string) error {
+	for _, line := range values(text) {
 		if _, err := path.Match(line, ""); err != nil {
-			return fmt.Errorf("members %q: a [ needs a ]", line)
+			return fmt.Errorf("%s %q: a [ needs a ]", name, line)
 		}
-		if err := ValidName("members", strings.Map(func(r rune) rune {
+		if err := ValidName(name, strings.Map(func(r rune) rune {
 			if strings.ContainsRune("*?[]^", r) {
 				return '-'
 			}
 			return r
 		}, line), 128); err != nil {
-			return fmt.Errorf("members %q: want a node ID, such as lb-1, or a pattern, such as lb-*", line)
+			return fmt.Errorf("%s %q: want a node ID, such as lb-1, or a pattern, such as lb-*", name, line)
+		}
+	}
+	return nil
+}
+
+// writersReceive begins each error about an option that conflicts with writers.
+const writersReceive = "writers gives all other hosts direction=receive"
+
+// checkWriters also refuses on a writer what the other hosts cannot have, because all hosts have
+// one configuration.
+func checkWriters(m MapConfig) error {
+	if err := checkNodes("writers", m.Writers); err != nil {
+		return err
+	}
+	if m.Direction == DirectionSend {
+		return errors.New(writersReceive + ", which contradicts direction=send: leave one out")
+	}
+	writer, other := m, m
+	writer.Writers, writer.Direction = "", DirectionBoth
+	other.Writers, other.Direction = "", DirectionReceive
+	for _, o := range Options() {
+		if err := checkOption(other, o); err != nil && checkOption(writer, o) == nil {
+			return fmt.Errorf("%s, but %w", writersReceive, err)
 		}
 	}
 	return nil
@@ -186,7 +209,9 @@ func checkOption(m MapConfig, o Option) error {
 	case "exclude":
 		return checkExclude(m)
 	case "members":
-		return checkMembers(m)
+		return checkNodes("members", m.Members)
+	case "writers":
+		return checkWriters(m)
 	}
 	return nil
 }
@@ -358,6 +383,8 @@ func LinkFaults(maps []MapConfig) (faults []Fault) {
 		}
 		if m.Direction == DirectionReceive || m.Events == EventsDelete {
 			fault("keeps tells other members what is in use here, and direction=receive and events=delete keep updates from going out: leave one out")
+		} else if m.Writers != "" {
+			fault("%s, but keeps must tell other members what is in use on each host: leave one out", writersReceive)
 		}
 		if m.Expire > 0 && !s.withProfiles().showsActivity(m) {
 			fault("expire would end connections in use, because nothing shows their use, here or in a map that keeps this one: name the time of the last packet (fields) or the idle time of a bpf_timer (timer), or write idle-timeout in place of expire")

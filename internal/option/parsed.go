@@ -143,10 +143,14 @@ func ParseAll(maps []MapConfig) (s Set) {
 
 // InForce splits maps by the option "members", which restricts a map to some hosts. The first Set
 // has the maps that the member with this node ID replicates, with their profiles and inherited
-// options applied. The second Set has the rest.
+// options applied, and with DirectionReceive where the option "writers" omits the member. The second
+// Set has the rest.
 func InForce(maps []MapConfig, node string) (here, elsewhere Set) {
 	for _, p := range ParseAll(maps) {
-		if p.isFor(node) {
+		if !includes(values(p.Writers), node) {
+			p.Direction = DirectionReceive
+		}
+		if includes(p.MemberPatterns, node) {
 			here = append(here, p)
 		} else {
 			elsewhere = append(elsewhere, p)

@@ -23,7 +23,7 @@ func TestParse(t *testing.T) {
 	if p.Err != nil || !slices.Equal(p.Links, links) || len(p.Allocators) != 1 || len(p.FieldList) != 2 || !p.FieldList[1].References {
 		t.Errorf("%+v", p)
 	}
-	if !p.isFor("lb-2") || !p.isFor("nat-1") || p.isFor("nat-2") {
+	if !includes(p.MemberPatterns, "lb-2") || !includes(p.MemberPatterns, "nat-1") || includes(p.MemberPatterns, "nat-2") {
 		t.Errorf("members %q", p.MemberPatterns)
 	}
 	if none := Parse(MapConfig{}); none.Links != nil || none.Allocators != nil || none.FieldList != nil || none.MemberPatterns != nil || none.Err != nil {

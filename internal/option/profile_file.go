@@ -80,7 +80,7 @@ func ProfileOf(o MapOptions) (p profile.Profile, err error) {
 func checkProfileOptions(m profile.Map) error {
 	var allowed []string
 	for _, o := range Options() {
-		if slices.Contains([]string{"profile", "members", "exclude"}, o.Name) { // These options take effect before the profile is applied.
+		if slices.Contains([]string{"profile", "members", "writers", "exclude"}, o.Name) { // These options take effect before the profile is applied.
 			continue
 		}
 		allowed = append(allowed, o.Name)
@@ -124,7 +124,10 @@ func checkProfileLinks(p profile.Profile, m profile.Map) error {
 // of them may be pinned later.
 func checkProfile(c MapConfig) error {
 	if !HasProfileFile(c) {
-		return ValidName("profile name", c.Profile, MaxNameBytes)
+		// The options of a built-in profile agree with each other, but may conflict with writers.
+		if err := ValidName("profile name", c.Profile, MaxNameBytes); err != nil || c.Writers == "" {
+			return err
+		}
 	}
 	if strings.ContainsAny(c.Profile, ",\n") {
 		return fmt.Errorf("profile %q: commas and line breaks separate options: rename the file", c.Profile)

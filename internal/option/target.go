@@ -34,11 +34,11 @@ func kernelTarget(text string) string {
 	return text
 }
 
-// isFor reports whether the member with this node ID replicates the map. That is so unless the
-// option "members" leaves it out.
-func (p Parsed) isFor(node string) bool {
-	return len(p.MemberPatterns) == 0 || slices.ContainsFunc(p.MemberPatterns, func(pattern string) bool {
-		matches, _ := path.Match(pattern, node) // checkMembers has validated the pattern.
+// includes reports whether the patterns of the option members or writers include a node ID. An
+// option that is not set includes all.
+func includes(patterns []string, node string) bool {
+	return len(patterns) == 0 || slices.ContainsFunc(patterns, func(pattern string) bool {
+		matches, _ := path.Match(pattern, node) // checkNodes has validated the pattern.
 		return matches
 	})
 }

@@ -60,7 +60,7 @@ func TestSettingsOfMaps(t *testing.T) {
 		{"For a list", "key expire history profile"},
 		{"For connections that must survive a failover", "idle-timeout keeps free group apply"},
 		{"For a new version of your program", "convert"},
-		{"To share less", "direction events only members exclude"},
+		{"To share less", "direction events only members writers exclude"},
 		{"For special types of maps", "percpu evict into inner loader"},
 		{"Rarely needed, because the idle timeout implies them", "deletes refresh timer"},
 	} {

@@ -264,6 +264,9 @@ func (m *Map) checkOptions(updates, deletes bool) error {
 	switch o := &m.Options; {
 	case o.Direction == option.DirectionSend:
 		cause = "direction=send, so the agent never writes this host's kernel map"
+	case o.Direction == option.DirectionReceive && o.Writers != "":
+		return fmt.Errorf("map %s has writers=%s, and this host only receives, so its writes do not count: run the command on a writer",
+			m.Name, strings.ReplaceAll(o.Writers, "\n", ","))
 	case o.Direction == option.DirectionReceive:
 		cause = "direction=receive, so this host's writes do not count"
 	case updates && o.Events == option.EventsDelete:

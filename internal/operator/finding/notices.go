@@ -9,12 +9,13 @@ import (
 	"github.com/mapgossip/mapgossip/node/status"
 )
 
-// differingOptions adds a notice for each map whose members differ in an option that deletes entries.
+// differingOptions adds a notice for each map whose members differ in an option that deletes
+// entries, or that says who may change them.
 func (c *collector) differingOptions() {
 	for _, m := range c.Maps {
 		if m.DifferingOptions != "" {
 			c.add(status.Finding{Code: status.CodeOptionsDiffer, Map: m.Name, Evidence: "map " + m.Name + ": " + m.DifferingOptions,
-				Remedy: "what one host deletes is deleted on all hosts, so finish the roll-out, or give all hosts the same options and reload their agents"})
+				Remedy: "each host changes the map on all hosts by its own options, so finish the roll-out, or give all hosts the same options and reload their agents"})
 		}
 	}
 }

@@ -59,6 +59,7 @@ func TestEachOptionHasCells(t *testing.T) {
 		"fields", "into", "inner", "percpu: same", "percpu: any", "percpu: sum", // Kinds and shapes have these.
 		"key", "types", "profile", "exclude", "members", // These name bytes, or choose options and maps.
 		"convert", "loader", // Each cell changes its struct with the defaults. The tests of node have the other values.
+		"writers", // It chooses the hosts that have direction: receive.
 		"history", // It leaves no trace in a kernel map.
 		"group",   // The order of updates leaves no trace in a kernel map.
 		"timer",   // It needs a program with a callback, which test/e2e/nat has.
