@@ -540,3 +540,30 @@ func TestPortsInJSON(t *testing.T) {
 		}
 	})
 }
+
+// Only the parser of JSON takes a number or an enum's name in quotes.
+func TestQuotedWordsInJSONAreChecked(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		u16 := layout.Layout{Kind: layout.Int, Bytes: 2}
+		action := layout.Layout{Kind: layout.Enum, Bytes: 4, Names: []layout.Name{{Name: "DROP", Value: 1}}}
+		rig := nodetest.New(t, 1, nodetest.LAN)
+		config, kernel, rules := rig.Prepare(0, mapwatch.Shape{KeyBytes: 2, ValueBytes: 16})
+		rules.SetLayouts(u16, layout.Layout{Kind: layout.Struct, Bytes: 16, Fields: []layout.Field{
+			{Name: "rate", Layout: layout.Layout{Kind: layout.Int, Bytes: 8}}, {Name: "port", Offset: 64, Layout: u16}, {Name: "action", Offset: 96, Layout: action}}})
+		a := rig.Start(config, kernel, rules)
+		pass(time.Minute)
+		m := "/v1/maps/" + config.Maps[0].Name
+		for _, c := range []struct{ request, doubt string }{
+			{`/put {"key": 1, "value": {"rate": "5", "action": "DROP"}}`, ""},
+			{`/put {"key": 1, "value": {"rate": "6"}}`, "omits value.action"},
+			{`/put {"key": 1, "value": {"action": "DROP"}}`, "omits value.rate"},
+			{`/put {"key": 2, "value": {"port": 443, "action": "DROP"}}`, "byte order of port"},
+			{`/load {"key": 3, "value": {"port": 443, "rate": "1"}}`, "byte order of port"},
+		} {
+			isBigEndian := binary.NativeEndian.Uint16([]byte{0, 1}) == 1
+			if !isBigEndian || !strings.Contains(c.doubt, "byte order") {
+				wantDoubt(t, a, m+c.request, c.doubt)
+			}
+		}
+	})
+}

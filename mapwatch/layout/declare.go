@@ -248,15 +248,12 @@ func (l *Layout) hasPlainPort(name string) bool {
 	return l.isPlainPort(name)
 }
 
-// TypedPorts returns the names of the members like those of PlainPorts to which a text for
-// ParseExcept gives a number that depends on the byte order.
+// TypedPorts returns the names of the members like those of PlainPorts to which an input of
+// ParseExcept or ParseJSONExcept gives a number that depends on the byte order.
 func TypedPorts(l Layout, input string, except func(word string) bool) []string {
 	if !l.hasPlainPort("") { // Most types need no second parse.
 		return nil
 	}
-	p := &parser{left: input, except: except}
-	if _, _, err := l.parse(p); err != nil {
-		return nil
-	}
+	p, _, _ := l.reparse(input, except) // The ports before a fault still count.
 	return p.ports
 }

@@ -48,6 +48,35 @@ func (l Layout) Find(path string) (Part, error) {
 	return p, nil
 }
 
+// FirstMember returns the path of the first member that has a bit of mask, such as .legs[1].port. The
+// path is empty for a type without members. found is false if mask has only bits of padding.
+func FirstMember(l *Layout, mask []byte) (path string, found bool) {
+	switch {
+	case isZero(mask) || l.Kind == Kernel:
+	case l.Kind == Array && l.Element.hasFields():
+		for i := range l.Count {
+			if below, found := FirstMember(l.Element, mask[i*l.Element.Bytes:][:l.Element.Bytes]); found {
+				return fmt.Sprintf("[%d]%s", i, below), true
+			}
+		}
+	case l.isAggregate() && l.notation("") == plain:
+		for _, m := range l.appendMembers(nil, 0, false) {
+			if isPadding(m.name) || !m.within(mask) || m.isZero(mask) {
+				continue
+			}
+			if m.bits > 0 {
+				return "." + m.name, true
+			}
+			if below, found := FirstMember(m.layout, m.bytes(mask)); found {
+				return "." + m.name + below, true
+			}
+		}
+	default:
+		return "", true
+	}
+	return "", false
+}
+
 // firstName returns the name with which a path begins. A static variable of a function has dots in
 // its own name, such as FUNCTION.VARIABLE, so the longest name of a member wins.
 func (l *Layout) firstName(path string) string {

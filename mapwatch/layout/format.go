@@ -1,7 +1,9 @@
 package layout
 
 import (
+	"encoding/binary"
 	"encoding/hex"
+	"fmt"
 	"net/netip"
 	"slices"
 	"strconv"
@@ -56,12 +58,20 @@ func FormatWith(l Layout, b []byte, texts []Replacement) string {
 	return string(l.append(make([]byte, 0, usualText), b, "", replacements{all: texts}))
 }
 
+// FormatInput is FormatWith for a text that a user is to type between single quotes. It leaves out
+// the members that Hide has hidden, and spells out the byte order of the ports of PlainPorts.
+func FormatInput(l Layout, b []byte, texts []Replacement) string {
+	text := l.append(nil, b, "", replacements{all: texts, input: true})
+	return strings.ReplaceAll(string(text), "'", `\x27`)
+}
+
 // replacements are those of a whole value, as seen from its part that begins at byte at.
 type replacements struct {
 	all      []Replacement
 	at       int
 	json     bool // json selects the syntax of AppendJSON.
 	portable bool // portable selects the syntax of FormatPortable.
+	input    bool // input selects the syntax of FormatInput.
 }
 
 func (r replacements) from(offset int) replacements {
@@ -80,6 +90,12 @@ func (l *Layout) append(dst, b []byte, name string, r replacements) []byte {
 		if longer, is := l.appendPortable(dst, b); is {
 			return longer
 		}
+	}
+	if r.input && l.isPlainPort(name) && b[0] != b[1] {
+		return fmt.Appendf(dst, "htons(%d)", binary.BigEndian.Uint16(b))
+	}
+	if r.input && l.Kind == Char {
+		l = &Layout{Kind: Int, Bytes: l.Bytes, Signed: l.Signed}
 	}
 	n := l.notation(name)
 	if r.json && (n != plain || !l.isAggregate() && l.Kind != Array) {
@@ -131,7 +147,7 @@ func (l *Layout) appendFields(dst, b []byte, r replacements) []byte {
 			continue
 		}
 		m.clear(left)
-		if m.isZero(b) && isPadding(m.name) {
+		if (m.isZero(b) && isPadding(m.name)) || (r.input && m.layout.Kind == Kernel) {
 			continue
 		}
 		if len(dst) > empty {

@@ -3,6 +3,7 @@ package layout
 import (
 	"bytes"
 	"encoding/hex"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -42,6 +43,32 @@ func ParseExcept(l Layout, input string, except func(word string) bool) (b, mask
 	p := &parser{left: input, except: except}
 	b, mask, err = l.parse(p)
 	return b, mask, p.excepted, err
+}
+
+// reparse parses an input of ParseJSONExcept or ParseExcept again, to learn which members it names.
+func (l *Layout) reparse(input string, except func(word string) bool) (p *parser, mask []byte, err error) {
+	if json.Valid([]byte(input)) {
+		p = &parser{left: input, except: except, json: true}
+		if _, mask, err = l.parse(p); err == nil {
+			return p, mask, nil
+		}
+	}
+	p = &parser{left: input, except: except}
+	_, mask, err = l.parse(p)
+	return p, mask, err
+}
+
+// Given marks the bits of the members that an input of ParseJSONExcept or ParseExcept names. A
+// malformed input names none.
+func Given(l Layout, input string, except func(word string) bool) []byte {
+	p, mask, err := l.reparse(input, except)
+	if err != nil {
+		return make([]byte, l.Bytes)
+	}
+	for _, word := range p.excepted {
+		fill(mask[word.At:][:word.Bytes])
+	}
+	return mask
 }
 
 func (l *Layout) parse(p *parser) (b, mask []byte, err error) {

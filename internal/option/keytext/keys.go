@@ -81,7 +81,7 @@ func SearchValues(text string, size int, by layout.Layout) (Keys, error) {
 
 // parse is Parse for callers that name the subject of an error themselves.
 func parse(text string, shape mapwatch.Shape, by layout.Layout) (Keys, error) {
-	text = strings.TrimSpace(strings.ReplaceAll(text, "\u00a0", " "))
+	text = withPlainBlanks(text)
 	if !by.Known() && shape.IsArray() {
 		by = layout.Layout{Kind: layout.Int, Type: "index", Bytes: 4}
 	}
@@ -95,6 +95,11 @@ func parse(text string, shape mapwatch.Shape, by layout.Layout) (Keys, error) {
 		}
 	}
 	return Keys{p.found, by, p.number, p.untyped}, nil
+}
+
+// withPlainBlanks trims a text, and replaces the no-break spaces that a copy from a web page has.
+func withPlainBlanks(text string) string {
+	return strings.TrimSpace(strings.ReplaceAll(text, "\u00a0", " "))
 }
 
 // keyParser collects the readings of a text.

@@ -133,7 +133,7 @@ func mayBePort(text string, read []byte, by *layout.Layout) bool {
 // OfPorts returns a doubt if a text gives a number to a member that is named like a port, and
 // nothing says the member's byte order. Otherwise it returns "".
 func OfPorts(text string, by *layout.Layout) Doubt {
-	names := layout.TypedPorts(*by, text, isTime)
+	names := layout.TypedPorts(*by, withoutPlacedTimes(text), isTime)
 	if len(names) == 0 {
 		return ""
 	}

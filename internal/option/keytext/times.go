@@ -1,6 +1,7 @@
 package keytext
 
 import (
+	"bytes"
 	"fmt"
 	"regexp"
 	"slices"
@@ -84,17 +85,33 @@ func TimedValue(text string, size int, by layout.Layout) (Timed, error) {
 	return Timed{value, times}, err
 }
 
-// Given marks the bits of the members that the text of a value names, other than by times in words.
-// It returns nil for a text that names no members, such as hex.
+// Given marks the bits of the members that a value names, as a text of TimedValue or in typed JSON.
+// It returns nil for a text that gives all bytes without names, such as hex, and for an unknown type.
 func Given(text string, by *layout.Layout) []byte {
-	if !strings.ContainsAny(text, "={[") {
+	const namesMembers = "={["
+	if !by.Known() || !strings.ContainsAny(text, namesMembers) {
 		return nil
 	}
-	_, given, _, _ := layout.ParseExcept(*by, text, isTime)
-	if len(given) == 0 {
+	members := withoutPlacedTimes(text)
+	if members != "" && !strings.ContainsAny(members, namesMembers) {
 		return nil
+	}
+	given := layout.Given(*by, members, isTime)
+	if placedTime.MatchString(text) {
+		timed, _ := TimedValue(text, by.Bytes, *by) // After an error, the times count as omitted.
+		for _, r := range timed.Times {
+			copy(given[r.At:], bytes.Repeat([]byte{0xff}, r.Bytes))
+		}
 	}
 	return given
+}
+
+// withoutPlacedTimes returns the part of a text that TimedValue gives to the parser of package layout.
+func withoutPlacedTimes(text string) string {
+	if !strings.HasSuffix(text, "}") && strings.Contains(text, "]=") { // A string in braces may have any content.
+		text = strings.Trim(placedTime.Split(text, 2)[0], ", ")
+	}
+	return withPlainBlanks(text)
 }
 
 // placedTimes reads a text in which placedTime has matched at these places.
