@@ -250,7 +250,7 @@ func (rp *replicator) edit(ctx context.Context, m feature.Lease, sums *reconcile
 		if isLive {
 			rp.clock.read()
 			now := rp.clock.now()
-			f(edit.Iteration{State: m.Map.State, Counts: sums, Wall: rp.clock.wall(now), Now: now, CarryOut: func() { rp.carryOut(applyLimit) }})
+			f(edit.Iteration{State: m.Map.State, Kernel: m.Kernel, Counts: sums, Wall: rp.clock.wall(now), Now: now, CarryOut: func() { rp.carryOut(applyLimit) }})
 		}
 	})
 	if err == nil && !isLive {

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/fake"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/test/need"
@@ -519,8 +520,18 @@ func TestPutZeroesNothingInSilence(t *testing.T) {
 			{"action=0 priority=7 until=+1h", "changed=1"},
 			{"priority=7 until=+2h", "changed=1"},
 			{"priority=8", "omits value.until"},
+			{"until=+1h", "'{action: 0, until: +1h, hits: 0, priority: 7}'"},
+			{"action=1 value[8:16]=+1h", "omits value.priority"},
+			{"value[8:16]=+1h", "omits value.priority"},
+			{"action=1\u00a0until=0", "omits value.priority"},
 		} {
 			wrote(t, step.want)(a.Put(t.Context(), "flows", "7", step.value))
 		}
+		m.Lose(1, fake.Silent)
+		element, _ := value.Parse("action=2 hits=9")
+		if err := m.Write([]byte{8, 8, 8, 8}, element, 0); err != nil {
+			t.Fatal(err)
+		}
+		wrote(t, "'{action: 2, until: 0, hits: 0, priority: 7}'")(a.Put(t.Context(), "flows", "0x08080808", "priority=7"))
 	})
 }

@@ -5,9 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"strings"
 	"testing"
 
+	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/api/fake"
 	"github.com/mapgossip/mapgossip/internal/operator/edit"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
@@ -120,5 +122,24 @@ func TestStrictWithLocalTypes(t *testing.T) {
 	_, err := local.keyForAgent(t.Context(), "192.0.2.1", strict.refuseOrWarn)
 	if !errors.Is(err, node.ErrInput) {
 		t.Errorf("an address in a plain integer: got %v, want a refusal", err)
+	}
+}
+
+func TestLocalTypesSeeAnUnscannedElement(t *testing.T) {
+	at, err := api.ParseEndpoint(agentAt(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprint(w, text(t, node.Entry{Map: "rules", Key: "01", Kernel: &node.KernelValue{Present: true, Value: "090100"}}))
+	})))
+	if err != nil {
+		t.Fatal(err)
+	}
+	u8 := layout.Layout{Kind: layout.Int, Bytes: 1}
+	local := &types{agent: api.Client{At: []api.Endpoint{at}}, mapName: "rules", asked: true}
+	local.value = layout.Layout{Kind: layout.Struct, Bytes: 3, Fields: []layout.Field{
+		{Name: "hits", Layout: u8}, {Name: "action", Offset: 8, Layout: u8}, {Name: "priority", Offset: 16, Layout: u8}}}
+	local.about.ValueBytes = 3
+	local.about.Fields = "value[0:1] local"
+	err = local.checkMembers(t.Context(), "0x01", "priority=7", newCall("put", nil, io.Discard, io.Discard).refuseOrWarn)
+	if err == nil || !strings.Contains(err.Error(), "'{hits: 0, action: 1, priority: 7}'") {
+		t.Errorf("got %v, want a refusal that keeps the action", err)
 	}
 }

@@ -35,6 +35,17 @@ func Describe(described string) (d Described) {
 	return d
 }
 
+// MarkDescribedLocal sets in mask each byte of the value that the String of a schema calls Local, even
+// if only some of its bits are, or only under a condition.
+func MarkDescribedLocal(mask []byte, described string) {
+	for text := range strings.SplitSeq(described, ", ") {
+		from, to, kind := valueField(text)
+		for i := max(from, 0); kind == Local && i < min(to, len(mask)); i++ {
+			mask[i] = 0xff
+		}
+	}
+}
+
 // BytesOf returns the bytes of the value that a field of a Described occupies. A field of the key has none.
 func BytesOf(text string) (at, bytes int) {
 	from, to, _ := valueField(text)

@@ -91,7 +91,7 @@ func (l *list) noteMembers(text string, value []byte) {
 	if l.setsCounters || len(l.counters) == 0 {
 		return
 	}
-	if l.source != nil && bytes.HasPrefix(l.source.Value, []byte("{")) {
+	if l.sourceNamesMembers() {
 		l.given = keytext.Given(string(l.source.Value), &l.format.Value)
 		return
 	}

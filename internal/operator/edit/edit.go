@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/option/keytext"
 	"github.com/mapgossip/mapgossip/internal/reconcile"
@@ -76,6 +77,7 @@ type Map struct {
 // Iteration gives access to a map during one iteration of the event loop.
 type Iteration struct {
 	State     *reconcile.Map
+	Kernel    hostmap.Map
 	Counts    *reconcile.Counts // Counts is nil unless the map has count fields.
 	Wall, Now int64             // Wall and Now are the current time, on the wall clock and on the boot clock.
 	CarryOut  func()            // CarryOut saves, sends and applies the writes so far.

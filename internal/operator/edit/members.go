@@ -1,11 +1,12 @@
 package edit
 
 import (
-	"bytes"
+	"math"
 	"slices"
 
 	"github.com/mapgossip/mapgossip/internal/field/schema"
 	"github.com/mapgossip/mapgossip/internal/option/keytext"
+	"github.com/mapgossip/mapgossip/internal/reconcile"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
@@ -18,84 +19,105 @@ const doubtLocal keytext.Doubt = "a write does not change the local bytes of an 
 // store what the value seems to mean. text and value are that value as given and in host form.
 func (l *list) checkMembers(text string, value []byte) {
 	f := l.format
-	if l.source != nil && bytes.HasPrefix(l.source.Value, []byte("{")) {
+	if l.sourceNamesMembers() {
 		text = string(l.source.Value)
 	}
-	given := GivenBits(text, &f.Value)
-	own := make([]byte, len(value))
+	put := PartialValue{Layout: &f.Value, Counters: l.counters, SetsCounters: l.setsCounters,
+		Given: keytext.Given(text, &f.Value), Value: keytext.Timed{Bytes: value, Times: l.timed.Times}}
+	local := make([]byte, len(value))
 	if f.Fields != nil {
-		f.Fields.Schema().Value.MarkLocal(own, value)
+		f.Fields.Schema().Value.MarkLocal(local, value)
 	}
 	key := l.last
 	l.questions = append(l.questions, func(it Iteration) {
-		stored, known := it.State.Store.Get(l.key(key))
-		if !known || stored.Deleted {
-			return
+		existing := it.valuesOf(l.key(key))
+		ignored := intersect(value, local)
+		at := slices.IndexFunc(ignored, func(b byte) bool { return b != 0 })
+		if at >= 0 && len(existing) > 0 && !l.wasRead() {
+			name := memberName(at, 1, &f.Value)
+			if path, _ := layout.FirstMember(&f.Value, ignored); path != "" {
+				name = "value" + path
+			}
+			l.doubts.add(doubtLocal, 0, func() string { return "the number in " + name })
 		}
-		if at := firstOverlap(value, own); at >= 0 && !l.wasRead() {
-			l.doubts.add(doubtLocal, 0, func() string { return "the number in " + memberAround(at, &f.Value) })
+		for _, before := range existing {
+			if subject, doubt := put.OmittedMember(f.Fields.ShowValue(before), local); doubt != "" {
+				l.doubts.add(doubt, 0, func() string { return subject })
+				return
+			}
 		}
-		subject, doubt := OmittedMember(&f.Value, l.counters, own, given, f.Fields.ShowValue(stored.Value), value)
-		l.doubts.add(doubt, 0, func() string { return subject })
 	})
 }
 
-// GivenBits marks the bits of the members that the text of a value names. It returns nil for a text
-// that names none, such as hex.
-func GivenBits(text string, by *layout.Layout) []byte {
-	given := keytext.Given(text, by)
-	if given == nil {
-		return nil
-	}
-	timed, _ := keytext.TimedValue(text, by.Bytes, *by) // The caller has parsed the text before.
-	for _, time := range timed.Times {
-		copy(given[time.At:], bytes.Repeat([]byte{0xff}, time.Bytes))
-	}
-	return given
+// sourceNamesMembers reports whether the latest value comes from an object or an array in JSON.
+func (l *list) sourceNamesMembers() bool {
+	return l.source != nil && len(l.source.Value) > 0 && (l.source.Value[0] == '{' || l.source.Value[0] == '[')
 }
 
-// OmittedMember returns the doubt about a value that has only the given bits, if the value before it
-// has another member that is replicated and not zero. local marks the bits of local fields.
-func OmittedMember(by *layout.Layout, counters []schema.Counter, local, given, before, value []byte) (subject string, _ keytext.Doubt) {
-	if len(given) != len(value) || len(before) != len(value) || len(local) != len(value) {
-		return "", ""
+// valuesOf returns the values that a write of a key would replace, in shared form and the newest
+// first. The kernel map may have a change that the agent has not scanned yet.
+func (it Iteration) valuesOf(key []byte) (values [][]byte) {
+	var ours reconcile.Copy
+	slot, known := it.State.Store.Find(key)
+	if known {
+		ours = it.State.Backlog.Copy(slot)
 	}
-	omitted := make([]byte, len(value))
-	whole := slices.Clone(value)
-	for i, ofMembers := range GivenBits(by.Format(before), by) {
-		omitted[i] = ofMembers &^ given[i] &^ local[i]
-	}
-	writable := *by
-	for _, c := range counters {
-		clear(omitted[c.At:][:c.Bytes])
-		writable.Fields = slices.DeleteFunc(slices.Clone(writable.Fields), func(f layout.Field) bool { return f.Offset == 8*c.At && f.Layout.Bytes == c.Bytes })
-	}
-	at := firstOverlap(before, omitted)
-	if at < 0 {
-		return "", ""
-	}
-	for i := range whole {
-		whole[i] |= before[i] & omitted[i]
-	}
-	return "the value omits " + memberAround(at, by), keytext.Doubt("that would become zero. Give it as 0, or to keep it, write '" + writable.Format(whole) + "'")
-}
-
-// firstOverlap returns the index of the first byte that has a bit in both a and b, or -1.
-func firstOverlap(a, b []byte) int {
-	for i := range min(len(a), len(b)) {
-		if a[i]&b[i] != 0 {
-			return i
+	if !ours.Pending { // A pending entry replaces the element anyway.
+		cpus, _ := it.Kernel.Contents(key) // A map that cannot be read has only its entries to lose.
+		for _, element := range cpus {
+			if element.Present {
+				values = append(values, element.Value)
+			}
 		}
 	}
-	return -1
+	if known && !ours.Deleted {
+		values = append(values, ours.Value)
+	}
+	return values
 }
 
-// memberAround returns the name of the struct member that has a byte of the value.
-func memberAround(at int, by *layout.Layout) string {
-	for _, member := range slices.Backward(by.Fields) {
-		if member.Offset/8 <= at && member.Name != "" {
-			return "value." + member.Name
-		}
+// PartialValue is the value of a put in host form, which may name only some struct members.
+type PartialValue struct {
+	Layout       *layout.Layout
+	Counters     []schema.Counter
+	SetsCounters bool   // SetsCounters is Options.Counters.
+	Given        []byte // Given is the result of keytext.Given.
+	Value        keytext.Timed
+}
+
+// OmittedMember returns a doubt if the value omits a member that is replicated, and is not zero in the
+// value before it. Otherwise it returns "". local marks the bits of local fields.
+func (p PartialValue) OmittedMember(before, local []byte) (subject string, _ keytext.Doubt) {
+	if p.Given == nil || len(before) != len(p.Given) {
+		return "", ""
 	}
-	return memberName(at, 1, by)
+	counted := make([]byte, len(before))
+	for _, c := range p.Counters {
+		c.Store(counted, math.MaxUint64)
+	}
+	lost := make([]byte, len(before))
+	whole := make([]byte, len(before))
+	for i := range before {
+		lost[i] = before[i] &^ (p.Given[i] | local[i] | counted[i])
+		whole[i] = p.Value.Bytes[i] | lost[i]
+	}
+	path, found := layout.FirstMember(p.Layout, lost)
+	if !found {
+		return "", ""
+	}
+	writable := *p.Layout
+	if !p.SetsCounters {
+		writable = layout.Hide(writable, counted)
+	}
+	advice := layout.FormatInput(writable, whole, p.Value.Times)
+	return "the value omits value" + path, keytext.Doubt("that would become zero. Give it as 0, or to keep it, write '" + advice + "'")
+}
+
+// intersect returns the bits that both a and b have.
+func intersect(a, b []byte) []byte {
+	both := slices.Clone(a)
+	for i := range both {
+		both[i] &= b[i]
+	}
+	return both
 }

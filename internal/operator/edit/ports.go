@@ -28,7 +28,7 @@ func (l *list) notePorts(line int) {
 		})
 	}
 	ask(f.Declared.OfKeyJSON(e.Key, &f.Shape, &f.Key), "key", e.Key, func([]byte) bool { return true })
-	if l.valueAt(i) != nil && bytes.HasPrefix(e.Value, []byte("{")) {
+	if l.valueAt(i) != nil && l.sourceNamesMembers() {
 		hasPorts := func(stored []byte) bool { return samePorts(&f.Value, stored, l.valueAt(i)) }
 		ask(keytext.OfPorts(string(e.Value), &f.Value), "value", e.Value, hasPorts)
 	}
