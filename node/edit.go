@@ -104,10 +104,10 @@ func (n *Node) Load(ctx context.Context, mapName string, file io.Reader, o LoadO
 	if refused && !o.DryRun {
 		n.log.Warn("load refused", "error", err)
 	}
-	if !o.DryRun && (refused || err == nil) {
+	if !o.DryRun && !o.Delete && (refused || err == nil) { // Deletes do not say whether the list is current.
 		_ = n.maps.withMap(ctx, mapName, func(b *binding) error { // The map may be gone by now.
 			n.lists.noteLoad(&b.Map, n.clock.time(), refused)
-			hasFilled := !refused && !o.Delete && b.Stage == feature.Live
+			hasFilled := !refused && b.Stage == feature.Live
 			if hasFilled && b.noteLoad(m.LoadedFormerLayout) {
 				n.disk.writeMeta()
 			}

@@ -496,7 +496,14 @@ func TestLoadDeletesListedKeys(t *testing.T) {
 	editPair(t, "hash", mapwatch.Shape{}, node.MapOptions{}, func(t *testing.T, a, b *nodetest.Member) {
 		wrote(t, "added=10")(a.Load(t.Context(), "flows", keyList(1, 10), node.LoadOptions{Value: hexNumber(1)}))
 		wrote(t, "line 4")(a.Load(t.Context(), "flows", io.MultiReader(keyList(1, 3), strings.NewReader("x")), node.LoadOptions{Delete: true}))
+		if !a.MapStatus(t).LoadRefused.IsZero() {
+			t.Error("a refused batch of deletes counts as a refused list")
+		}
+		wrote(t, "line 1")(a.Load(t.Context(), "flows", strings.NewReader("x"), node.LoadOptions{Value: hexNumber(1)}))
 		wrote(t, "deleted=4")(a.Load(t.Context(), "flows", keyList(7, 12), node.LoadOptions{Delete: true}))
+		if a.MapStatus(t).LoadRefused.IsZero() {
+			t.Error("a batch of deletes counts as a good list")
+		}
 		wantLenAfter(t, time.Second, 6, a, b)
 	})
 }

@@ -32,8 +32,12 @@ var (
 	errMarkup       = errors.New("the file is HTML or XML, probably an error page: download the list itself, and let 'curl -f' fail on errors")
 )
 
-// addressFilter makes jq print each string that is an address or a prefix, whatever its name.
-const addressFilter = `.. | strings | select(test("^[0-9a-f]*([0-9]([.][0-9]+){3}|:[0-9a-f:]*(:|:[0-9a-f]+:[0-9a-f]+):[0-9a-f:]*|::[0-9a-f:]*)(/[0-9]+)?$"))`
+// addressPattern matches a string that begins like an IP address, but no time of day and no MAC
+// address. It lets ranges and ports pass, so that the load refuses what the filter would drop in silence.
+const addressPattern = `(?i)^[^0-9a-z]*([0-9]+([.][0-9]+){3}|[0-9a-f:]*::|([0-9a-f]+:){6})`
+
+// addressFilter makes jq print each string that matches addressPattern, whatever its name.
+const addressFilter = `.. | strings | select(test("` + addressPattern + `"))`
 
 // explainFile returns an error that names the file's format if it is recognizably not a list of
 // keys, or else nil. head is the start of the file.
@@ -126,11 +130,23 @@ func (l *list) columnKeys(column string) (keyFinder, error) {
 		if mayBeHeading && !strings.ContainsAny(cell, ".:") && !l.isKey(cell) {
 			return "", nil
 		}
-		if index < len(cells) && keytext.ParsePrefix(cell).IsValid() && keytext.ParsePrefix(cells[index]).IsValid() {
+		if beginsWithAddress(cells[index:]) && keytext.ParsePrefix(cell).IsValid() {
 			l.doubts.add(doubtNextColumn, number, quoted("the row", line))
 		}
 		return cell, nil
 	}, nil
+}
+
+// beginsWithAddress reports whether the first cell has an address, apart from the sign of a range.
+func beginsWithAddress(cells []string) bool {
+	for _, cell := range cells {
+		text := strings.TrimLeft(cell, "-–—~.> ")
+		isSign := cell != "" && (text == "" || strings.EqualFold(text, "to"))
+		if !isSign {
+			return keytext.ParsePrefix(text).IsValid()
+		}
+	}
+	return false
 }
 
 func (l *list) isKey(text string) bool {

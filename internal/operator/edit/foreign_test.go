@@ -1,6 +1,7 @@
 package edit
 
 import (
+	"regexp"
 	"strings"
 	"testing"
 
@@ -85,4 +86,27 @@ func FuzzColumn(f *testing.F) {
 			t.Fatalf("%d keys from %d lines", l.len(), lines)
 		}
 	})
+}
+
+func TestAddressPattern(t *testing.T) {
+	pattern := regexp.MustCompile(addressPattern)
+	for _, text := range []string{"5.5.5.5", "10.0.0.0/8", " 5.5.5.5", "::ffff:7.7.7.7", "2001:DB8::2", "2001:db8:0:0:0:0:0:1/128",
+		"0:0:0:0:0:ffff:7.7.7.7", "9.9.9.1-9.9.9.3", "6.6.6.6:80", "[fd00::1]:80"} {
+		if !pattern.MatchString(text) {
+			t.Errorf("the filter drops %q", text)
+		}
+	}
+	for _, text := range []string{"", "1.2.3", "12:00:00", "2030-01-31T12:00:00Z", "02:00:00:00:00:01", "us-east-1", "AWS::EC2"} {
+		if pattern.MatchString(text) {
+			t.Errorf("the filter passes %q", text)
+		}
+	}
+}
+
+func TestDeletingADumpNamesTheFormats(t *testing.T) {
+	for _, dump := range []string{cleanDump, "[" + strings.Fields(cleanDump)[0] + "]"} {
+		if got := parsedWith(t, trie, dump, Options{Delete: true}); !strings.Contains(got, "-o list") {
+			t.Errorf("%s: %s", dump, got)
+		}
+	}
 }

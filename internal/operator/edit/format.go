@@ -98,6 +98,8 @@ func (l *list) read(ctx context.Context, file io.Reader, o Options, renew func()
 		err = l.readList(in, o.Column, value, renew)
 	case o.Column+o.Except != "":
 		return errors.New("the file is a dump, and --column and --except are for lists: leave them out")
+	case o.Delete && hexDumpStart.MatchString(head):
+		return errors.New("the file is a dump in hex, and --delete takes a list or typed JSON: make it with 'dump -o list' or 'dump -o typed'")
 	case ofBpftool && value != nil:
 		return errDumpHasValues
 	case ofBpftool:
@@ -158,8 +160,10 @@ func (l *list) readList(in *lines, column string, value []byte, renew func() err
 	case in.number+l.expanded > maxLines:
 		return errExpanded
 	case l.len()+l.excepted > 0, l.otherFamily > 0 && l.format.HasIPv4Map && l.format.HasIPv6Map:
+	case l.otherFamily > 0 && l.format.Declared.TakesIPv4(&l.format.Shape):
+		return errors.New("all addresses are IPv6, and this map is for IPv4: check the file, or give the agent a map for IPv6")
 	case l.otherFamily > 0:
-		return errors.New("all addresses are of the other IP version, for which the agent has no map: if this map holds both, write IPv4 as your program does, such as ::ffff:192.0.2.0/120")
+		return errors.New("all addresses are IPv4, for which the agent has no map: if this map holds both, write IPv4 as your program does, such as ::ffff:192.0.2.0/120")
 	case l.rows > 0:
 		return fmt.Errorf("no row has a key in column %s: check --column, and whether the file is complete", column)
 	}

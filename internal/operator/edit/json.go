@@ -19,8 +19,10 @@ const doubtHexOrTyped keytext.Doubt = "it has one meaning as typed JSON and anot
 
 var (
 	// dumpStart needs a member, because a key in a list may be in braces, too.
-	dumpStart  = regexp.MustCompile(`^\[?\s*\{[^{]*"(map|key)"\s*:\s*"|^\[\s*\]$`)
-	typedStart = regexp.MustCompile(`^\[?[\s\p{Z}]*\{[\s\p{Z}]*"(key|value|deleted|node|time|expires|logical|found|pending|evicted|kernel)"\s*:`)
+	dumpStart = regexp.MustCompile(`^\[?\s*\{[^{]*"(map|key)"\s*:\s*"|^\[\s*\]$`)
+	// hexDumpStart matches an entry that has "map" before any nested object, as no typed entry has.
+	hexDumpStart = regexp.MustCompile(`^\[?\s*\{[^{}]*"map"\s*:\s*"`)
+	typedStart   = regexp.MustCompile(`^\[?[\s\p{Z}]*\{[\s\p{Z}]*"(key|value|deleted|node|time|expires|logical|found|pending|evicted|kernel)"\s*:`)
 )
 
 // isJSON reports whether a file that begins with head has entries in JSON.
