@@ -1,6 +1,7 @@
 package textfile
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"testing"
@@ -32,6 +33,29 @@ func TestMakePrivate(t *testing.T) {
 		}
 		if stat, err := file.Stat(); err != nil || stat.Mode() != c.want {
 			t.Errorf("%s: mode %v, error %v, want %v", c.name, stat.Mode(), err, c.want)
+		}
+	}
+}
+
+func TestProtectLogKeepsAChosenGroup(t *testing.T) {
+	own := os.Getegid()
+	for _, c := range []struct {
+		group        int
+		before, want os.FileMode
+	}{{own, 0o644, 0o600}, {own, 0o640, 0o600}, {own + 1, 0o644, 0o640}, {own + 1, 0o640, 0o640}, {own + 1, 0o604, 0o600}} {
+		file, err := os.Create(filepath.Join(t.TempDir(), "log"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer file.Close()
+		if err := file.Chown(-1, c.group); err != nil {
+			t.Skipf("this user cannot choose a group: %v", err)
+		}
+		if err := errors.Join(file.Chmod(c.before), ProtectLog(file)); err != nil {
+			t.Fatal(err)
+		}
+		if stat, err := file.Stat(); err != nil || stat.Mode() != c.want {
+			t.Errorf("group %d, mode %v: got %v, error %v, want %v", c.group, c.before, stat.Mode(), err, c.want)
 		}
 	}
 }
