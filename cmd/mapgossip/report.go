@@ -211,6 +211,6 @@ func (c *call) listReport(w io.Writer, name string, files []*reported) error {
 	}
 	fmt.Fprintf(w, "%s\n\n", name)
 	t.write(w, "")
-	fmt.Fprint(w, "\nIt has no encryption keys, and no keys or values of maps. It has names and addresses of hosts.\n")
+	fmt.Fprint(w, "\nIt has no encryption keys, and no keys or values of maps. It has names and addresses of hosts,\nand the configuration, including the conditions of 'only'.\n")
 	return nil
 }
