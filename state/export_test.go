@@ -1,13 +1,17 @@
 package state
 
-import "encoding/binary"
+import (
+	"encoding/binary"
+
+	"github.com/mapgossip/mapgossip/internal/frame"
+)
 
 // Reseal changes the payload of a file's first frame and corrects its checksum.
 func Reseal(b []byte, change func(payload []byte)) []byte {
 	w := writer{bytes: append([]byte(nil), b...)}
-	rest := w.bytes[frameHead+int(binary.LittleEndian.Uint32(b)):]
+	rest := w.bytes[frame.Head+int(binary.LittleEndian.Uint32(b)):]
 	w.bytes = w.bytes[:len(b)-len(rest)]
-	change(w.bytes[frameHead:])
+	change(w.bytes[frame.Head:])
 	w.seal(0)
 	return append(w.bytes, rest...)
 }
@@ -16,7 +20,7 @@ func Reseal(b []byte, change func(payload []byte)) []byte {
 // Frames makes a file from them.
 func Payloads(b []byte) (payloads []byte) {
 	for {
-		payload, rest, ok := cutFrame(b)
+		payload, rest, ok := frame.Cut(b)
 		if !ok {
 			return payloads
 		}
@@ -45,7 +49,7 @@ func Frames(payloads []byte) []byte {
 // FirstFrame returns the bytes of the first frame of b, or all of b if that
 // frame is damaged.
 func FirstFrame(b []byte) []byte {
-	_, rest, ok := cutFrame(b)
+	_, rest, ok := frame.Cut(b)
 	if !ok {
 		return b
 	}

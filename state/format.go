@@ -4,10 +4,10 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"strings"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/frame"
 )
 
 // errDamaged: a file does not hold what was written, or a file is missing. Open
@@ -25,17 +25,7 @@ func LaterVersion(part string, version, known int) error {
 		ErrLaterVersion, part, version, known)
 }
 
-// A file is a sequence of frames:
-//
-//	4 bytes   n, little endian, 1 or more
-//	4 bytes   CRC-32C of the payload, little endian
-//	n bytes   payload: its kind, then the content
-//
-// No frame is empty: otherwise a range of zeros would be a valid sequence of
-// frames.
-const frameHead = 8
-
-// Kinds of a payload.
+// A file is a sequence of frames, see package frame. A payload has its kind, and then the content.
 const (
 	kindHeader     = 'H' // first in a file: what the file is, and whose
 	kindName       = 'N' // name of a map; entries refer to names by their order in the file, from 0
@@ -54,10 +44,6 @@ type writer struct {
 	named uint64              // how many numbers the file has
 }
 
-func checksum(payload []byte) uint32 {
-	return crc32.Checksum(payload, crc32.MakeTable(crc32.Castagnoli))
-}
-
 // open starts a frame and returns its position. The caller appends the content
 // to w.bytes and calls seal.
 func (w *writer) open(kind byte) (start int) {
@@ -66,11 +52,7 @@ func (w *writer) open(kind byte) (start int) {
 	return start
 }
 
-func (w *writer) seal(start int) {
-	payload := w.bytes[start+frameHead:]
-	binary.LittleEndian.PutUint32(w.bytes[start:], uint32(len(payload)))
-	binary.LittleEndian.PutUint32(w.bytes[start+4:], checksum(payload))
-}
+func (w *writer) seal(start int) { frame.Seal(w.bytes[start:]) }
 
 // number returns the number for a map's entries with a Note, and first names the map if necessary.
 //
@@ -116,36 +98,18 @@ func (w *writer) footer(entries uint64) {
 	w.seal(start)
 }
 
-// cutFrame returns the payload of the frame at the start of b, and the bytes
-// after it. ok is false if the frame is incomplete or damaged.
-func cutFrame(b []byte) (payload, rest []byte, ok bool) {
-	if len(b) < frameHead {
-		return nil, b, false
-	}
-	n := uint64(binary.LittleEndian.Uint32(b))
-	if n == 0 || n > uint64(len(b)-frameHead) {
-		return nil, b, false
-	}
-	end := frameHead + int(n)
-	payload = b[frameHead:end:end]
-	if checksum(payload) != binary.LittleEndian.Uint32(b[4:]) {
-		return nil, b, false
-	}
-	return payload, b[end:], true
-}
-
 // torn reports whether b, which starts with no valid frame, looks like the end
 // of a write that was cut short: no valid frame of usual size follows. If one
 // follows, the file was damaged later.
 func torn(b []byte) bool {
 	const usual = 64 << 10
-	for at := 1; at+frameHead < len(b); at++ {
+	for at := 1; at+frame.Head < len(b); at++ {
 		if n := binary.LittleEndian.Uint32(b[at:]); n == 0 || n > usual {
 			continue
 		}
-		switch b[at+frameHead] {
+		switch b[at+frame.Head] {
 		case kindHeader, kindName, kindEntry, kindWaiting, kindOutlived, kindMeta, kindAllApplied, kindFooter:
-			if _, _, ok := cutFrame(b[at:]); ok {
+			if _, _, ok := frame.Cut(b[at:]); ok {
 				return false
 			}
 		}

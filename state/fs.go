@@ -114,6 +114,13 @@ func (d osFS) List() ([]string, error) {
 	return names, nil
 }
 
+// Free returns how many bytes the disk can still take. The method is optional for an FS.
+func (d osFS) Free() (int64, error) {
+	var stat unix.Statfs_t
+	err := unix.Statfs(string(d), &stat)
+	return int64(stat.Bavail) * int64(stat.Bsize), err
+}
+
 func (d osFS) SyncDir() error {
 	f, err := os.Open(string(d))
 	if err != nil {

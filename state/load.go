@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/frame"
 )
 
 // loader reads a directory.
@@ -278,7 +279,7 @@ func (l *loader) frames(r *frameReader, file byte, generation uint64) (end int64
 			}
 			return end, false, fmt.Errorf("offset %d: %w", end, bad)
 		}
-		end += int64(frameHead + len(payload))
+		end += int64(frame.Head + len(payload))
 	}
 	return end, complete, nil
 }

@@ -7,6 +7,8 @@ import (
 	"io"
 	"os"
 	"slices"
+
+	"github.com/mapgossip/mapgossip/internal/frame"
 )
 
 // readBytes is the size of a usual read from the disk.
@@ -75,14 +77,14 @@ func newFrameReader(file Reader, length int64) *frameReader {
 // like an interrupted write.
 func (r *frameReader) next() (payload []byte, isTorn bool, err error) {
 	r.frame = r.frame[:0]
-	err = r.read(frameHead)
-	if err == nil && len(r.frame) == frameHead {
+	err = r.read(frame.Head)
+	if err == nil && len(r.frame) == frame.Head {
 		err = r.read(int64(binary.LittleEndian.Uint32(r.frame)))
 	}
 	if err != nil {
 		return nil, false, err
 	}
-	if payload, _, ok := cutFrame(r.frame); ok {
+	if payload, _, ok := frame.Cut(r.frame); ok {
 		return payload, false, nil
 	}
 	if err := r.read(r.unread); err != nil {

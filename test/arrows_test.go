@@ -14,8 +14,8 @@ var folders = []string{
 	"cmd", "examples", "", // The empty path is the root package.
 	"internal/agent", "api", "node",
 	"internal/advisor", "internal/operator", "internal/hostmap", "internal/option",
-	"gossip", "internal/field", "internal/reconcile", "internal/disk", "internal/sched",
-	"state", "mapwatch", "crdt", "internal/sys", "internal/text",
+	"gossip", "internal/field", "internal/reconcile", "internal/history", "internal/disk", "internal/sched",
+	"state", "mapwatch", "crdt", "internal/frame", "internal/sys", "internal/text",
 }
 
 // plainData are the packages that hold the types of the Go API. Any folder may import them.
@@ -36,10 +36,11 @@ var bans = []struct {
 	{"crdt", "log", nil, "crdt has no log"},
 	{"crdt", "sync", nil, "crdt has no goroutine: one owner calls it"},
 	{"crdt", "context", nil, "crdt never waits"},
-	{"state", module, []string{module + "/crdt", module + "/state"}, "state owns a directory and knows entries, nothing else of ours"},
+	{"state", module, []string{module + "/crdt", module + "/state", module + "/internal/frame"}, "state owns a directory and knows entries, nothing else of ours"},
 	{"state", "net", nil, "state has no network"},
 	{"state", "time", nil, "state has no clock: the caller says when"},
 	{"internal/disk", module, []string{module + "/crdt", module + "/state"}, "disk bounds the waits for a state directory, and knows neither maps nor members"},
+	{"internal/history", module, []string{module + "/crdt", module + "/state", module + "/internal/frame"}, "history keeps entries in files, and knows neither kernel maps nor members"},
 	{"internal/reconcile", module, []string{module + "/crdt", module + "/mapwatch", module + "/internal/reconcile"}, "reconcile decides: it has entries, and mapwatch's plain types, to decide about"},
 	{"internal/reconcile", "net", nil, "reconcile has no socket"},
 	{"internal/reconcile", "os", nil, "reconcile has no file"},
