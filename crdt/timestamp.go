@@ -37,6 +37,22 @@ func (t Timestamp) FoundAt() (start int64, found bool) {
 	return int64(math.MaxUint32-t.Logical) * 1e9, t.Wall == 0
 }
 
+// undoLogical marks the versions of an undo, so that no member takes it for another mass change.
+const undoLogical = 1 << 23
+
+// AsUndo returns the earliest Timestamp from t on for which IsUndo is true.
+func (t Timestamp) AsUndo() Timestamp {
+	if t.Logical > undoLogical {
+		t.Wall++
+	}
+	t.Logical = undoLogical
+	return t
+}
+
+// IsUndo reports whether t stems from AsUndo. A clock that has stalled for millions of events
+// also yields one such Timestamp.
+func (t Timestamp) IsUndo() bool { return t.Wall != 0 && t.Logical == undoLogical }
+
 // wall returns Wall, or the start that was passed to Found.
 func (t Timestamp) wall() int64 {
 	if start, found := t.FoundAt(); found {
