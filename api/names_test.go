@@ -48,6 +48,8 @@ func TestNames(t *testing.T) {
 		{"/v1/maps/NAME/entries, a line", node.Entry{}},
 		{"/v1/maps/NAME/entries/KEY", node.Entry{}},
 		{"/v1/maps/NAME/entries/KEY/members", Copies{}},
+		{"/v1/maps/NAME/entries/KEY/history", node.History{}},
+		{"/v1/maps/NAME/undo", node.UndoReport{}},
 		{"/v1/maps/NAME/search", status.Page{}},
 		{"/v1/maps/NAME/watch, an event", node.Change{}},
 		{"/v1/maps/NAME/entries?typed=1, a line", inspect.TypedEntry{}},

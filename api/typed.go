@@ -127,14 +127,19 @@ func (f *form) page(ctx context.Context, p *status.Page) (any, error) {
 	if !f.typed {
 		return p, nil
 	}
-	entries := make([]inspect.TypedEntry, len(p.Entries))
-	for i := range p.Entries {
-		if err := f.follow(ctx, &p.Entries[i]); err != nil {
+	entries, err := f.typedEntries(ctx, p.Entries)
+	return inspect.TypedPage{Entries: entries, Matches: p.Matches, Offset: p.Offset, Previous: p.Previous, Next: p.Next}, err
+}
+
+func (f *form) typedEntries(ctx context.Context, entries []node.Entry) ([]inspect.TypedEntry, error) {
+	typed := make([]inspect.TypedEntry, len(entries))
+	for i := range entries {
+		if err := f.follow(ctx, &entries[i]); err != nil {
 			return nil, err
 		}
-		entries[i] = inspect.Typed(f.types, &p.Entries[i])
+		typed[i] = inspect.Typed(f.types, &entries[i])
 	}
-	return inspect.TypedPage{Entries: entries, Matches: p.Matches, Offset: p.Offset, Previous: p.Previous, Next: p.Next}, nil
+	return typed, nil
 }
 
 // sendEntries sends the entries of a map that match q.

@@ -39,6 +39,15 @@ func (rd *readiness) survivesLocked() bool {
 	return true
 }
 
+// ReachesMost reports whether the living members, this one included, outnumber the dead ones that are
+// expected back. Otherwise this member may be the one that is cut off.
+func (c *Cluster) ReachesMost() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	dead, _ := c.members.awaited()
+	return len(dead) == 0 || len(c.members.peers()) >= len(dead)
+}
+
 // HalfComplete reports whether at least half of the living members of a map, this one included, are
 // other members that have filled the map and lack nothing of it.
 func (c *Cluster) HalfComplete(mapName string) bool {

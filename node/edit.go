@@ -48,8 +48,8 @@ func Lenient(ctx context.Context) context.Context { return edit.Lenient(ctx) }
 // Put gives a key a new version with that value, even if the value is unchanged. The write counts
 // on every host, and makes this member the entry's owner. Both texts are in a form of ParseKey.
 // The key must be complete and unambiguous; fields that the value omits are zero. Put refuses a value
-// that would so zero a replicated field of an existing entry, or that has a number for its local bytes. A time field also
-// takes now, +1h, "in 1h", "1h ago" and RFC 3339. An empty value
+// that would so zero a replicated field of an existing entry, or that has a number for its local
+// bytes. A time field also takes now, +1h, "in 1h", "1h ago" and RFC 3339. An empty value
 // stands for the default of the map's profile, and is an error without one. Put leaves count fields
 // alone, and refuses a value that names one, or gives it another number than its sum.
 //

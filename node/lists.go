@@ -11,8 +11,8 @@ import (
 	"github.com/mapgossip/mapgossip/node/status"
 )
 
-// listWarnings is the feature that warns when a map such as a blocklist loses most of its entries,
-// or is going to, and when hosts fight over its keys. See reconcile.List and reconcile.Fights.
+// listWarnings is the feature that warns when a map such as a blocklist is going to lose its
+// entries, and when hosts fight over its keys. See reconcile.List and reconcile.Fights.
 type listWarnings struct {
 	board  *finding.Board
 	self   string
@@ -25,7 +25,6 @@ type listHistory struct {
 	loaded       bool      // An operator loads lists into the map, so the advice to do that is left out.
 	loadsRefused uint64    // A good load clears the finding, although it may be that of another list.
 	refusedAt    time.Time // refusedAt is when the agent last refused a load.
-	purged       int       // purged counts the entries that the last purge has deleted.
 }
 
 func (f *listWarnings) Subscribe(on *feature.Hooks) {
@@ -36,21 +35,12 @@ func (f *listWarnings) Subscribe(on *feature.Hooks) {
 
 func (f *listWarnings) maintain(_ context.Context, b *feature.Map, now int64) {
 	f.checkRenewals(b)
-	deleted := b.State.List.TakePurge(now)
 	fight, fighting := b.State.Fights.Current(now)
 	if fighting {
 		key := inspect.KeyText(b.Kernel, b.DeclaredKey(), fight.Example)
 		f.board.Track(finding.Fight(b.Name, f.self, fight.Members, fight.Deletes, fight.Values), "key", key)
 	} else {
 		f.board.Clear(status.CodeFight, b.Name)
-	}
-	if fight.Deletes { // Each round of the fight may look like a purge.
-		f.board.Clear(status.CodePurge, b.Name)
-	} else if deleted > 0 {
-		l := f.maps[b]
-		l.purged = deleted
-		f.maps[b] = l
-		f.board.Report(finding.Purged(b.Name, f.self, deleted))
 	}
 }
 

@@ -161,41 +161,6 @@ func TestBusyMapForgetsStateless(t *testing.T) {
 	})
 }
 
-func TestPurgeIsReported(t *testing.T) {
-	need.Long(t)
-	t.Parallel()
-	for _, test := range []struct {
-		name                    string
-		options                 node.MapOptions
-		failover                bool
-		host, deletes, warnings int
-	}{
-		{name: "most", deletes: 21, warnings: 1},
-		{name: "half", deletes: 20},
-		{name: "own entries", host: 1, deletes: 40},
-		{name: "undone", options: node.MapOptions{Deletes: node.DeletesNewest}, deletes: 40},
-		{name: "connections", options: node.MapOptions{Deletes: node.DeletesAll, IdleTimeout: time.Hour}, deletes: 40},
-		{name: "failover", failover: true, deletes: 40},
-		{name: "expiry", options: node.MapOptions{Expire: 20 * time.Second}},
-	} {
-		for _, mode := range []mapwatch.Mode{mapwatch.ModeFexit, mapwatch.ModeScan} {
-			t.Run(test.name+"/"+string(mode), func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) {
-					hosts := listHosts(t, 2, mapwatch.Shape{}, func(c *node.Config) { c.Maps[0].MapOptions, c.Capture = test.options, mode })
-					if test.failover {
-						hosts[1].Down(true)
-						nodetest.Pass(30 * time.Second)
-					}
-					h := hosts[test.host]
-					h.RemoveKeys(t, 0, test.deletes)
-					nodetest.Pass(30 * time.Second)
-					h.wantWarning(t, "a program on "+h.Config.Node+" deleted most", test.warnings)
-				})
-			})
-		}
-	}
-}
-
 // TestMissedRenewalsAreReported checks that the agent warns exactly where renewed entries expire.
 func TestMissedRenewalsAreReported(t *testing.T) {
 	t.Parallel()

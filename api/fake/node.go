@@ -151,6 +151,19 @@ func (f Node) Copies(_ context.Context, mapName string, _ []byte) ([]node.Copy, 
 	e := Entry()
 	return []node.Copy{{Node: "lb-1", Self: true, Entry: &e}, {Node: "lb-2"}, {Node: "lb-3", Error: "no answer within 3 s"}}, f.known(mapName)
 }
+func (f Node) History(_ context.Context, mapName string, key []byte) (node.History, error) {
+	written := Entry()
+	written.Kernel, written.Pending, written.Evicted = nil, false, false
+	deleted := node.Entry{Map: mapName, Key: written.Key, KeyText: written.KeyText, Deleted: true, Node: "lb-3", Time: Now()}
+	return node.History{Key: hex.EncodeToString(key), Begins: Now().Add(-time.Hour), Entries: []node.Entry{written, deleted}}, f.known(mapName)
+}
+func (f Node) Undo(_ context.Context, mapName string, o node.UndoOptions) (node.UndoReport, error) {
+	r := node.UndoReport{WriteReport: node.WriteReport{Map: mapName, Keys: 3, Added: 2, DryRun: o.DryRun}, Authors: map[string]int{"lb-3": 3}, Later: 1}
+	if !o.DryRun {
+		r.Revert = "mapgossip undo " + mapName + " --since 2030-01-31T12:00:00Z --by lb-1 --until 2030-01-31T12:00:00.001Z"
+	}
+	return r, f.known(mapName)
+}
 func (f Node) Diff(_ context.Context, mapName, member string, fn func(node.Difference) error) error {
 	if err := f.known(mapName); err != nil {
 		return err

@@ -45,6 +45,7 @@ func commands() []command {
 		putCommand(),
 		deleteCommand(),
 		loadCommand(),
+		undoCommand(),
 		scanCommand(),
 		syncCommand(),
 		handoverCommand(),

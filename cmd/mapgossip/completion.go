@@ -150,7 +150,7 @@ func argumentValues(ctx context.Context, agent api.Client, command string, argum
 		return []string{completeFiles}
 	case command == "takeover", command == "standby":
 		return mapNames(ctx, agent)
-	case n == 0 && slices.Contains([]string{"get", "dump", "diff", "scan", "put", "delete", "load"}, command):
+	case n == 0 && slices.Contains([]string{"get", "dump", "diff", "scan", "put", "delete", "load", "undo"}, command):
 		return mapNames(ctx, agent)
 	case command == "diff" && n == 1, command == "remove", n == 0 && (command == "rehearse" || command == "handover"):
 		return memberNames(ctx, agent)

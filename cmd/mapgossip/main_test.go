@@ -151,7 +151,7 @@ func TestReportOneLineAFault(t *testing.T) {
 }
 
 func TestUnknownCommand(t *testing.T) {
-	const all = "there are agent, status, members, maps, get, dump, watch, diff, rehearse, put, delete, load, scan, sync, handover, takeover, standby, remove, merge, leave, keys, report, suggest, profiles, keygen, completion, version; 'mapgossip help' says what they do\n"
+	const all = "there are agent, status, members, maps, get, dump, watch, diff, rehearse, put, delete, load, undo, scan, sync, handover, takeover, standby, remove, merge, leave, keys, report, suggest, profiles, keygen, completion, version; 'mapgossip help' says what they do\n"
 	for _, test := range []struct{ word, stderr string }{
 		{"agnet", "mapgossip: unknown command \"agnet\": did you mean agent?\n"},
 		{"memebrs", "mapgossip: unknown command \"memebrs\": did you mean members?\n"},

@@ -19,6 +19,12 @@ func (w *Writer) WithFiles(f func(Files)) {
 	w.work.Go(func() { f(Files{w.config.FS}) })
 }
 
+// Go runs f in the background. Close waits for it as it does for other calls to the disk.
+func (w *Writer) Go(f func()) { w.work.Go(f) }
+
+// FS returns the directory, whose methods wait for the disk.
+func (w *Writer) FS() state.FS { return w.config.FS }
+
 // PathOf returns where people find a file of the directory.
 func (w *Writer) PathOf(name string) string {
 	path := filepath.Join(w.config.Path, name)

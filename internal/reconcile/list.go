@@ -6,34 +6,22 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-const (
-	// Fewer deletes than minPurge are routine, even if they empty a map.
-	minPurge = 10
-	// A series of deletes ends after a pause of purgePause, and at the latest after purgeWindow.
-	purgePause  = 3 * time.Second
-	purgeWindow = time.Minute
-)
+// failoverCleanup is how long after a member's disappearance programs may be deleting its entries as routine.
+const failoverCleanup = 10 * time.Minute
 
-// List says how many deletes last, and detects three dangers to a blocklist or a similar map, so
-// that the user can be warned:
-//   - A program deletes most entries of other members at once (a purge), which removes them from
-//     all hosts.
+// List says how many deletes last, and which merges are changes that an operator may want to undo. It
+// also detects two dangers to a blocklist or a similar map, so that the user can be warned:
 //   - Entries expire although a program keeps renewing them, because the agent cannot see the renewals.
 //   - Deleted elements return after a restart without state.
 type List struct {
 	options  *Options
 	store    *crdt.Store
-	keys     *keyTable
 	values   *Values
 	capacity *Capacity
 	conns    *Conns
-	member   string // this member's ID
-	fixed    bool   // the map is an array, or holds the totals of a Counts
+	fixed    bool // the map is an array, or holds the totals of a Counts
 
 	maxLasting int // See Opening.MaxLasting.
-
-	deleted       int   // how many entries of other members the programs of this host have deleted in the current series
-	began, latest int64 // boot times of the first and the latest delete in the current series of deletes
 }
 
 // NeedsTombstones reports whether only tombstones keep deleted elements from returning after a
@@ -79,52 +67,51 @@ func (l *List) MissesRenewals(recorded bool) bool {
 	return !recorded || l.values.normal != nil
 }
 
-// noteDelete adds a delete to the current series, which may turn out to be a purge.
-func (l *List) noteDelete(now int64) {
-	if l.deleted == 0 {
-		l.began = now
-	}
-	l.deleted++
-	l.latest = now
+// HasHistory reports whether the map may be a list. Connections change too often, and come back by themselves.
+func (l *List) HasHistory() bool {
+	o := l.options
+	return !o.hasConnections() && !o.connects() && !o.TakesPorts && !o.EvictDeletes
 }
 
-// countsDelete reports whether the delete of an entry can be part of a purge, a mass delete of other
-// members' entries. Deletes in maps of connections do not count, because after a failover a cleanup
-// rightly deletes all connections of the other host. Nor do deletes count with
-// Options.EvictDeletes, or if the entry's writer is absent, which suggests a failover.
-func (l *List) countsDelete(slot crdt.Slot) bool {
-	if o := l.options; o.OneHost || o.tracksUse() || o.EvictDeletes {
+// IsChange reports whether the merge of is over was is more than an expiry, a use, a drop from a cache,
+// or a renewal, which leaves the value as it is except for times that get later.
+func (l *List) IsChange(was, is *crdt.Entry) bool {
+	if was.Version == is.Version || Dropped(*is) {
 		return false
 	}
-	return l.isRemote(slot) && l.conns.isPresent(l.store.VersionAt(slot).Member)
+	if was.Deleted || is.Deleted {
+		return true
+	}
+	v := l.values
+	before, after := contentOf(*was), contentOf(*is)
+	extends := v.differsOnlyInTimes(before, after) && v.lead(was.Value, is.Value) == 0
+	return !extends && !v.holds(before, after)
 }
 
-// isRemote reports whether a slot has a live entry that only another host has written.
-func (l *List) isRemote(slot crdt.Slot) bool {
-	e, known := l.store.At(slot)
-	live := known && !e.Deleted
-	return live && e.Version.Member != l.member && !l.keys.alsoPreexisting(slot)
+// Digest returns a hash of an entry's value without its times. It is 0 only for a tombstone.
+func (l *List) Digest(e *crdt.Entry) uint32 {
+	if e.Deleted {
+		return 0
+	}
+	return uint32(l.values.timeless(contentOf(*e))>>32) | 1
 }
 
-// TakePurge returns how many entries of other members the programs of this host have deleted, if a
-// series of deletes has ended by now and has removed most of those entries. Otherwise it returns 0.
-// It returns each series once, and may then read the whole store.
-func (l *List) TakePurge(now int64) (deleted int) {
-	if time.Duration(now-l.latest) < purgePause && time.Duration(now-l.began) < purgeWindow {
-		return 0
+// IsRoutine reports whether the loss of the entry was is to be expected: its deadline has passed, its
+// owner has ended it, or its writer has just failed. now is a boot time.
+func (l *List) IsRoutine(was, is *crdt.Entry, now int64) bool {
+	deadline := l.values.latest(was.Value)
+	isOver := deadline > madeAt(was.Version) && deadline <= is.Version.Time.Wall
+	if isOver || (is.Deleted && l.options.owned()) {
+		return true
 	}
-	deleted, l.deleted = l.deleted, 0
-	if deleted < minPurge {
-		return 0
+	if was.Version.Member == is.Version.Member {
+		return false
 	}
-	remaining := 0
-	for slot := range l.store.Slots() {
-		if l.isRemote(slot) {
-			remaining++
-			if remaining >= deleted {
-				return 0
-			}
-		}
-	}
-	return deleted
+	absentSince := l.conns.Owners.Presence(was.Version.Member).AbsentSince
+	return absentSince != 0 && time.Duration(now-absentSince) < failoverCleanup
+}
+
+// HasExpired reports whether Options.Expire would have deleted an entry by that wall time.
+func (l *List) HasExpired(e *crdt.Entry, wall int64) bool {
+	return l.options.Expire > 0 && ageOf(e.Version, wall) >= l.options.Expire && l.values.latest(e.Value) <= wall
 }

@@ -21,7 +21,7 @@ type Map struct {
 	Conns     Conns       // the lifetime of connections
 	LRU       LRU         // what an LRU map needs beyond a hash map
 	Numbers   Numbers     // handles fields that are valid on one host only, such as interface indexes
-	List      List        // detects mass deletes and other dangers to a blocklist
+	List      List        // what a blocklist needs beyond a plain map
 	Fights    Fights      // detects hosts that keep undoing each other
 	FirstRead FirstRead   // what becomes of the elements that a loader has written
 	Loader    LoaderKeys  // what this host's loader has written
@@ -105,7 +105,7 @@ func assemble(store *crdt.Store, shape mapwatch.Shape, options Options, member s
 	m.Numbers, m.FirstRead = Numbers{m: m}, FirstRead{m: m}
 	m.Loader = LoaderKeys{m: m}
 	m.uses = listUses{m: m}
-	m.List = List{options: &m.options, store: store, keys: &m.keys, values: &m.Values, capacity: &m.Capacity, conns: &m.Conns, member: member, fixed: m.array}
+	m.List = List{options: &m.options, store: store, values: &m.Values, capacity: &m.Capacity, conns: &m.Conns, fixed: m.array}
 	m.Fights = Fights{options: &m.options, store: store, values: &m.Values, member: member}
 	m.Standby = Standby{store: store, keys: &m.keys, member: member}
 	m.Backlog = Backlog{options: &m.options, store: store, keys: &m.keys, capacity: &m.Capacity, standby: &m.Standby, unsettled: &m.Unsettled, conns: &m.Conns, lru: &m.LRU, out: &m.out}
@@ -144,11 +144,7 @@ func (m *Map) mergeLocal(e crdt.Entry, now int64) (slot crdt.Slot, won bool, err
 		}
 		m.Fights.note(slot, &e, now)
 	}
-	counts := known && e.Deleted && m.List.countsDelete(slot)
-	if slot, won, err = m.mergeChange(e, now); won && counts {
-		m.List.noteDelete(now)
-	}
-	return slot, won, err
+	return m.mergeChange(e, now)
 }
 
 // changed queues the new entry in a slot to be saved and sent. from is the member that sent the entry, or empty for a local

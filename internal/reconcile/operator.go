@@ -50,15 +50,23 @@ func (m *Map) EditDeletesCount() bool {
 // is now as wall time. The first scan must be over. Edit does not retain the memory of its
 // arguments, and fails only if a size is wrong.
 func (m *Map) Edit(key []byte, c Content, wall, now int64) (crdt.Slot, Effect, error) {
+	return m.EditAs(key, c, m.EditVersion(key, c, wall, false), now)
+}
+
+// EditVersion returns the version that Edit gives a write, or that of an undo.
+func (m *Map) EditVersion(key []byte, c Content, wall int64, undoes bool) crdt.Version {
 	cur, _ := m.Store.Get(key)
 	// If a tombstone is only one logical step after the entry, the owner treats it as an automatic
 	// delete and may refuse it. So the edit gets a later wall time than the entry, even if this
 	// host's clock is behind.
 	version := m.Stamps.version(max(wall, cur.Version.Time.Wall+1), cur.Version.Time)
 	if c.Present && m.isBare(c) {
-		version = m.asZeroing(version)
+		return m.asZeroing(version)
 	}
-	return m.EditAs(key, c, version, now)
+	if undoes {
+		version.Time = version.Time.AsUndo()
+	}
+	return version
 }
 
 // EditAs is Edit with a version, which must be later than that of the key's entry. The error is

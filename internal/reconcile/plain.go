@@ -78,10 +78,8 @@ func (m *Map) recordPlain(c *mapwatch.Change, at crdt.Spot, wall, now int64) boo
 		*m.keys.capture(at.Slot, now) = lastCapture{captured: c.Captured, context: c.Context}
 		return true
 	}
-	purges := false
 	if !got.Present {
 		m.Backlog.gainCapacity(1)
-		purges = at.Known && m.List.countsDelete(at.Slot)
 	}
 	entries, _ := m.Store.Len()
 	e := crdt.Entry{Key: c.Key, Value: c.Value, Deleted: !got.Present, Version: m.Stamps.version(wall, after)}
@@ -92,9 +90,6 @@ func (m *Map) recordPlain(c *mapwatch.Change, at crdt.Spot, wall, now int64) boo
 	if !won { // The change is older than the tombstones that the members have collected, so the store has ignored it.
 		m.mergeRecord(c, e.Version, false, absence, nil, now)
 		return true
-	}
-	if purges {
-		m.List.noteDelete(now)
 	}
 	m.Counters.Local++
 	m.noteRecentRecord(slot, got, entries)

@@ -126,7 +126,7 @@ func (w *twin) lookUp(now int64) {
 // state describes all that the Map knows.
 func (w *twin) state() string {
 	var b strings.Builder
-	fmt.Fprintln(&b, w.Store.Digest(), w.Store.Refused(), w.Counters, w.Lags, w.Stamps.clock.Last(), w.List.deleted, w.Conns.latestUse())
+	fmt.Fprintln(&b, w.Store.Digest(), w.Store.Refused(), w.Counters, w.Lags, w.Stamps.clock.Last(), w.Conns.latestUse())
 	fmt.Fprintln(&b, w.keys.waiting, w.keys.failed, w.Backlog.tries, w.Standby.hadActive, w.Conns.Preexisting.othersWrite, w.Conns.Overrides.unreported)
 	for i := range twinKeys {
 		if slot, known := w.Store.Find(number(i)); known {

@@ -22,6 +22,7 @@ const (
 	CodeFirstRead              Code = "first-read"
 	CodeForgottenDeletes       Code = "forgotten-deletes"
 	CodeKeyringNotApplied      Code = "keyring-not-applied"
+	CodeHistoryIncomplete      Code = "history-incomplete"
 	CodeKeyringUnusable        Code = "keyring-unusable"
 	CodeKeysReleased           Code = "keys-released"
 	CodeLateScans              Code = "late-scans"

@@ -17,3 +17,14 @@ type WriteReport struct {
 	Warnings    string `json:"warnings,omitempty"` // Warnings has one line for each warning, such as of members that do not get the write.
 	Partial     bool   `json:"partial,omitempty"`  // Partial means that the load is not complete.
 }
+
+// UndoReport says what an undo did. Keys counts the keys that the selected changes have touched. The
+// JSON names are a contract.
+type UndoReport struct {
+	WriteReport
+	Authors     map[string]int `json:"authors"`                // Authors counts the selected changes by member.
+	Later       int            `json:"later"`                  // Later counts the keys that stay, because they were written later.
+	Expired     int            `json:"expired"`                // Expired counts the former entries that would have expired by now.
+	NotRestored string         `json:"not_restored,omitempty"` // NotRestored names the parts of the map's values that have no history.
+	Revert      string         `json:"revert,omitempty"`       // Revert is the command that takes the undo back.
+}

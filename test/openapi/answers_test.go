@@ -159,6 +159,7 @@ func TestAnswers(t *testing.T) {
 	c.check(ctx, t, sick, http.StatusServiceUnavailable, "GET /healthz", "GET /readyz", "GET /fitz")
 	c.check(ctx, t, sick, http.StatusOK, "GET /v1/status", "GET /v1/members", "GET /v1/maps", "GET /v1/maps/flows", "GET /v1/rehearsal", "GET /v1/convergence", "GET /v1/overview",
 		"GET /v1/maps/flows/watch", "GET /v1/maps/flows/watch?typed=1", "GET /v1/maps/flows/diff?member=lb-3", "GET /v1/maps/flows/entries/01bb0600/members",
+		"GET /v1/maps/flows/entries/01bb0600/history", "GET /v1/maps/flows/entries/01bb0600/history?typed=1", "POST /v1/maps/flows/undo?since=10m&by=lb-3",
 		"GET /v1/maps/flows/diff?member=lb-3&typed=1", "GET /v1/maps/flows/diff?member=lb-3&array=1", "GET /v1/maps/flows/diff?member=lb-3&typed=1&array=1",
 		"GET /v1/keys", "POST /v1/keys/install AAAAAAAAAAAAAAAAAAAAAA==", "POST /v1/keys/8899aabbccddeeff/use", "POST /v1/keys/8899aabbccddeeff/remove",
 		"POST /v1/roles/active?map=flows", "POST /v1/members/lb-5/remove", "POST /v1/members/lb-2/handover", "POST /v1/clusters/lb-9:7946/merge",
@@ -179,7 +180,7 @@ func TestAnswers(t *testing.T) {
 // checkMembers checks the answers of a real Node in a cluster of two.
 func checkMembers(t *testing.T, c *checker) {
 	rig := nodetest.New(t, 1, nodetest.LAN)
-	a, b := rig.Add(), rig.Add()
+	a, b := rig.StartHost(0), rig.StartHost(1)
 	b.Write(t, 1, 10)
 	rig.Converge(t, time.Minute)
 	ctx, h := t.Context(), handlerOf(a.Node)
@@ -199,7 +200,7 @@ func checkMembers(t *testing.T, c *checker) {
 		"GET "+m, "GET "+m+"/entries?tombstones=1", "GET "+m+"/entries?tombstones=1&typed=1", "GET "+m+"/search?limit=1",
 		"GET "+m+"/entries?array=1", "GET "+m+"/entries?array=1&typed=1", "GET "+m+"/search?typed=1", "POST "+m+`/load?delete=1 [{"key": 6}]`,
 		"GET "+m+"/entries/"+key, "GET "+m+"/entries/"+key+"?typed=1", "GET "+m+"/entries/"+key+"/members",
-		"GET "+m+"/entries/"+key+"/0xffffffffffffffff?typed=1", "GET "+m+"/entries/"+key+"/0xffffffffffffffff/members")
+		"GET "+m+"/entries/"+key+"/0xffffffffffffffff?typed=1", "GET "+m+"/entries/"+key+"/0xffffffffffffffff/members", "GET "+m+"/entries/"+key+"/0xffffffffffffffff/history")
 	for _, query := range []string{"present=1", "present=1&typed=1"} {
 		watching, cancel := context.WithTimeout(ctx, time.Minute)
 		time.AfterFunc(time.Second, func() { b.Write(t, 1, len(query)) })

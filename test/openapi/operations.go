@@ -100,6 +100,7 @@ func operations() map[string]operation {
 		seconds    = parameter{"seconds", number, "How long to record. At most 600."}
 
 		entry   = object(node.Entry{}, inspect.TypedEntry{})
+		history = object(node.History{}, inspect.TypedHistory{})
 		health  = object(api.Health{})
 		report  = object(node.WriteReport{})
 		keyring = object(api.Keys{})
@@ -149,6 +150,8 @@ func operations() map[string]operation {
 		"/v1/maps/{name}/entries/{key}/{bits}":         {id: "getPrefixEntry", summary: "The entry of a prefix.", query: []parameter{typed, times}, answer: entry},
 		"/v1/maps/{name}/entries/{key}/members":        {id: "getCopies", summary: "What each member has of a key.", answer: object(api.Copies{})},
 		"/v1/maps/{name}/entries/{key}/{bits}/members": {id: "getPrefixCopies", summary: "What each member has of a prefix.", answer: object(api.Copies{})},
+		"/v1/maps/{name}/entries/{key}/history":        {id: "getHistory", summary: "The entries that a key has had in the last day, the oldest first.", query: []parameter{typed, times}, answer: history},
+		"/v1/maps/{name}/entries/{key}/{bits}/history": {id: "getPrefixHistory", summary: "The entries that a prefix has had in the last day, the oldest first.", query: []parameter{typed, times}, answer: history},
 		"/v1/maps/{name}/search": {id: "searchEntries", warns: true, summary: "One page of the entries, sorted by key." + failsUnfilled, answer: object(status.Page{}, inspect.TypedPage{}),
 			query: []parameter{typed, times, filter, keys, writer, tombstones, force,
 				{"limit", number, "The size of the page: 1 to 1000, by default 50."}, {"after", text, "The member next of another page."}, {"before", text, "The member previous of another page."}}},
@@ -174,6 +177,10 @@ func operations() map[string]operation {
 				{"dry_run", boolean, "Check and count, but write nothing."}, strict,
 				{"except", text, "Addresses and prefixes to cut out of a list, between commas."}, {"column", text, "The number or heading of the column that has the keys."},
 				{"progress", boolean, "Answer in lines: partial reports, and then the last report or an Error."}}},
+		"/v1/maps/{name}/undo": {id: "undo", summary: "Restore what some writes and deletes have replaced, on all hosts.", answer: object(node.UndoReport{}),
+			query: []parameter{{"since", required, "Select the changes from this time on: an age such as 10m, or a date of RFC 3339."}, {"until", text, "Leave later changes alone."},
+				{"by", text, "Select only the changes of these members, between commas."}, {"dry_run", boolean, "Count, but write nothing."},
+				{"force", boolean, "Go on although this member's history may be incomplete."}, wait}},
 		"/v1/maps/{name}/scan": {id: "scanMap", summary: "Compare the kernel map with the store now.", answer: object(node.ScanReport{})},
 
 		"/v1/roles/{role}": {id: "setRole", summary: "Take over, or go on standby.", answer: object(api.Roles{}),

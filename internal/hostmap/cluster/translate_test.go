@@ -526,10 +526,10 @@ func (s initialHosts) entry(host int) node.Entry {
 	return e
 }
 
-// put is an operator on host 0.
+// put is an operator on host 0, who insists on giving initial bytes for an existing element.
 func (s initialHosts) put(value string) node.WriteReport {
 	s.Helper()
-	report, err := s.hosts[0].Node.Put(s.Context(), s.hosts[0].Config.Maps[0].Name, "0x00000000", value)
+	report, err := s.hosts[0].Node.Put(node.Lenient(s.Context()), s.hosts[0].Config.Maps[0].Name, "0x00000000", value)
 	if err != nil {
 		s.Fatal(err)
 	}

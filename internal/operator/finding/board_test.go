@@ -48,7 +48,7 @@ func TestEventEndsAfterAnHour(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, want := loggedBoard(t)
 		report := func() {
-			b.Report(Purged("m", "n0", 12))
+			b.Report(Purged("m", []string{"n0"}, 12, 20, time.Now(), true))
 			b.Report(CounterFell("m", "n0"))
 		}
 		report()

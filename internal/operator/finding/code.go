@@ -65,6 +65,7 @@ var codeTraits = map[status.Code]trait{
 	status.CodeFirstRead:              harmless | minor,
 	status.CodeForgottenDeletes:       minor,
 	status.CodeKeyringNotApplied:      minor,
+	status.CodeHistoryIncomplete:      minor,
 	status.CodeKeyringUnusable:        minor,
 	status.CodeKeysReleased:           harmless | minor,
 	status.CodeLateScans:              harmless | minor,

@@ -16,12 +16,28 @@ func LoadRefused(mapName string, at time.Time) status.Finding {
 		Remedy:   "the agent's log has the cause; correct that, and load the list again"}
 }
 
-// Purged returns the finding that a program on a member has deleted, at once, most of the entries
-// that other hosts wrote.
-func Purged(mapName, member string, deleted int) status.Finding {
-	return status.Finding{Code: status.CodePurge, Map: mapName, Member: member,
-		Evidence: fmt.Sprintf("map %s: a program on %s deleted most of the entries that other hosts wrote (%d), and all hosts apply these deletes", mapName, member, deleted),
-		Remedy:   "if that was a mistake, restore them with 'mapgossip load'; deletes=newest lets a program delete only its own host's entries"}
+// Purged returns the finding that some members, at least one, have deleted or overwritten most entries
+// from the time since on. canUndo says that this member can take that back.
+func Purged(mapName string, members []string, lost, entries int, since time.Time, canUndo bool) status.Finding {
+	remedy := "run '" + UndoCommand(mapName, since, members) + "'"
+	if !canUndo {
+		remedy += " on a member that has the history of that time and may write, or else load a dump"
+	}
+	return status.Finding{Code: status.CodePurge, Map: mapName, Member: members[0],
+		Evidence: fmt.Sprintf("map %s: %s deleted or overwrote %d of %d entries within a minute, on all hosts", mapName, strings.Join(members, ", "), lost, entries),
+		Remedy:   "if that was a mistake, stop the program there, and " + remedy + "; if the program only ends or renews entries by a time in the value, declare that field"}
+}
+
+// UndoCommand returns the command that takes back the changes of some members.
+func UndoCommand(mapName string, since time.Time, members []string) string {
+	return fmt.Sprintf("mapgossip undo %s --since %s --by %s", mapName, since.UTC().Format(time.RFC3339Nano), strings.Join(members, ","))
+}
+
+// HistoryIncomplete returns the finding that this member could not record some changes of a map.
+func HistoryIncomplete(mapName string, cause error) status.Finding {
+	return status.Finding{Code: status.CodeHistoryIncomplete, Map: mapName,
+		Evidence: fmt.Sprintf("map %s: an undo on this host may be incomplete: %v", mapName, cause),
+		Remedy:   "check the disk of the state directory, or set 'history: off' if the map is no list"}
 }
 
 // Fight returns the finding that the member self and some others, at least one, keep undoing each

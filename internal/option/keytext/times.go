@@ -40,6 +40,20 @@ func ParseTime(word string, now time.Time) (moment time.Time, is bool) {
 	return moment, err == nil
 }
 
+// ParsePast reads the value of a parameter that is an age, such as 10m, or a moment as for ParseTime.
+func ParsePast(name, word string, now time.Time) (time.Time, error) {
+	for _, text := range []string{"-" + word, word} {
+		if moment, is := ParseTime(text, now); is {
+			return moment, nil
+		}
+	}
+	const forms = "an age such as 10m, or a time with its zone, such as 2030-01-31T12:00:00Z"
+	if word == "" {
+		return time.Time{}, fmt.Errorf("%s is missing: give %s", name, forms)
+	}
+	return time.Time{}, fmt.Errorf("%s %q: want %s", name, word, forms)
+}
+
 func isTime(word string) bool {
 	_, is := ParseTime(word, time.Time{})
 	return is

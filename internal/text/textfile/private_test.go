@@ -5,6 +5,8 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 func TestMakePrivate(t *testing.T) {
@@ -38,6 +40,7 @@ func TestMakePrivate(t *testing.T) {
 }
 
 func TestProtectLogKeepsAChosenGroup(t *testing.T) {
+	need.Root(t)
 	own := os.Getegid()
 	for _, c := range []struct {
 		group        int
@@ -49,7 +52,7 @@ func TestProtectLogKeepsAChosenGroup(t *testing.T) {
 		}
 		defer file.Close()
 		if err := file.Chown(-1, c.group); err != nil {
-			t.Skipf("this user cannot choose a group: %v", err)
+			t.Fatal(err)
 		}
 		if err := errors.Join(file.Chmod(c.before), ProtectLog(file)); err != nil {
 			t.Fatal(err)

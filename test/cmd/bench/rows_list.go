@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"os"
 	"strings"
 	"time"
 
@@ -60,9 +61,11 @@ func listRow(b *bench) (_ []line, err error) {
 	}
 	least := now() - began
 	var took time.Duration
+	client := api.Client{At: []api.Endpoint{at}}
+	since := time.Now()
 	_, writer, reader, err := f.cost(func() error {
 		return b.profiled(f, func() error {
-			began, client := now(), api.Client{At: []api.Endpoint{at}}
+			began := now()
 			if _, err := client.Load(context.Background(), "bench", bytes.NewReader(list), node.LoadOptions{Value: strings.Repeat("01", valueBytes)}); err != nil {
 				return err
 			}
@@ -77,12 +80,39 @@ func listRow(b *bench) (_ []line, err error) {
 	if n, err := f.target.elements(); err != nil || n != b.entries {
 		return nil, errors.Join(err, fmt.Errorf("the other host has %d of %d elements", n, b.entries))
 	}
-	return []line{{
+	lines := []line{{
 		what:      "a list is loaded",
 		result:    fmt.Sprintf("%.2f s until both have it, CPU %s µs/entry", took.Seconds(), each(writer+reader, b.entries)),
 		yardstick: fmt.Sprintf("bare batch updates: %.2f s", least.Seconds()),
 		ratio:     ratio(took.Seconds(), least.Seconds()),
 		goal:      "<= 5, nothing lost",
 		met:       took <= 5*least,
-	}}, nil
+	}}
+	if os.Getenv(historyVariable) == "off" {
+		return lines, nil
+	}
+	for _, step := range []struct {
+		what    string
+		entries uint64
+	}{{"the load is undone", 0}, {"those deletes are undone", b.entries}} {
+		began, o := now(), node.UndoOptions{Since: since}
+		since = time.Now()
+		if _, err := client.Undo(context.Background(), "bench", o); err != nil {
+			return nil, err
+		}
+		_, end, err := awaitEntries(f.reader, step.entries)
+		if err != nil {
+			return nil, err
+		}
+		undo := end - began
+		lines = append(lines, line{
+			what:      step.what,
+			result:    fmt.Sprintf("%.2f s until both have it", undo.Seconds()),
+			yardstick: fmt.Sprintf("the load: %.2f s", took.Seconds()),
+			ratio:     ratio(undo.Seconds(), took.Seconds()),
+			goal:      "<= 2",
+			met:       undo <= 2*took,
+		})
+	}
+	return lines, nil
 }
