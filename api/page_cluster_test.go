@@ -28,7 +28,7 @@ func phone() screen { return screen{"phone-390", 390, 844, "light"} }
 func addrOf(i int) string { return fmt.Sprintf("10.0.0.%d:7946", i) }
 
 // runNode runs the Node lb-i, which joins lb-1. stop ends it in order.
-func runNode(t *testing.T, network *simnet.Network, i int, host *kernel.Kernel, m node.MapConfig) (n *node.Node, stop func()) {
+func runNode(t *testing.T, network *simnet.Network, i int, host *kernel.Kernel, m node.MapConfig, changes ...func(*node.Config)) (n *node.Node, stop func()) {
 	t.Helper()
 	transport, err := network.Listen(addrOf(i))
 	if err != nil {
@@ -40,6 +40,9 @@ func runNode(t *testing.T, network *simnet.Network, i int, host *kernel.Kernel, 
 	config.Maps, config.Logger = []node.MapConfig{m}, slog.New(slog.DiscardHandler)
 	if i > 1 {
 		config.Join = []string{addrOf(1)}
+	}
+	for _, change := range changes {
+		change(&config)
 	}
 	n, err = node.New(config)
 	if err != nil {

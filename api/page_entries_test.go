@@ -132,6 +132,7 @@ func TestPageForOperators(t *testing.T) {
 	p.shoot("refused")
 	eval[string](p, `location.hash = '#map=flows&key=01bb0600'`)
 	p.says("#story-verdict", remedy)
+	p.until(`document.querySelector('#history-part').hidden`)
 	p.quiet(origin, "403 (Forbidden)")
 }
 

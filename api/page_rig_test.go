@@ -46,6 +46,7 @@ type agentFake struct {
 	held   map[string][]node.Copy // by map/key; other keys are malformed
 	follow []node.Change          // told to who follows a map
 	page   status.Page            // the answer to every search
+	past   []node.Entry           // the history of every key
 	maps   http.Handler           // if set, it answers all paths below /v1/maps/
 
 	mu    sync.Mutex
@@ -104,6 +105,9 @@ func (a *agentFake) handler() http.Handler {
 			return
 		}
 		answer(w, http.StatusOK, Copies{strings.TrimPrefix(echoed, "0x") + hex.EncodeToString([]byte(key)), held})
+	})
+	mux.HandleFunc("/v1/maps/{map}/entries/{key}/history", func(w http.ResponseWriter, _ *http.Request) {
+		answer(w, http.StatusOK, node.History{Begins: fake.Now().Add(-time.Hour), Entries: append([]node.Entry{}, a.past...)})
 	})
 	mux.HandleFunc("/v1/maps/{map}/watch", func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "text/event-stream")

@@ -181,6 +181,7 @@ func TestPageShowsTextOnly(t *testing.T) {
 	}
 	a.held[s.Maps[0].Name+"/"+evil] = []node.Copy{{Node: "holder" + evil, Entry: &entry}, {Node: "mute" + evil, Error: "why" + evil}}
 	a.held[s.Maps[0].Name+"/0x00"], a.page.Entries = []node.Copy{}, []node.Entry{entry}
+	a.past = []node.Entry{entry}
 	s.Members[2].Zone = "zone" + evil
 	origin, _ := serveFake(t, a, "127.0.0.1:0")
 	p := openTab(t, chromium(t), screens()[2], origin+"/?every=0.2")
@@ -213,6 +214,7 @@ func TestPageShowsTextOnly(t *testing.T) {
 	says("#story-title", "key")
 	says("#story", "holder", "mute", "why", "value", "writer")
 	says("#story-verdict", "writer", "mute")
+	says("#history", "value", "writer")
 	p.shoot("hostile")
 	if got := eval[int](p, `document.querySelectorAll('img, body script, main a[href]:not([href^="#"])').length`); got != 0 {
 		t.Errorf("%d elements came out of text", got)
@@ -453,6 +455,7 @@ func TestPageOfFiveThousand(t *testing.T) {
 
 	eval[string](p, `location.hash = '#map=flows&key=1'`)
 	p.says("#story-verdict", "only when you press the button")
+	p.says("#history-note", "This member's history begins at 11:00:00. It has no entry for this key.")
 	if asked := a.mostAsked(); asked == 0 || asked > 16 {
 		t.Errorf("the page has asked %d members at once", asked)
 	}

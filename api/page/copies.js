@@ -1,17 +1,20 @@
-// Asks all members for one key, and says how old their answer is. story.js shows the answer.
+// Asks all members for one key, and says how old their answer is. story.js shows the answer,
+// and history.js the key's earlier versions.
 
 import {ask, isPassing, mapPath, refusal} from './agent.js';
 import {isLarge} from './groups.js';
+import {KeyHistory} from './history.js';
 import {link} from './route.js';
-import {say, show} from './story.js';
+import {ownVersion, say, show} from './story.js';
 import {byID, dated, keyText, thousands, write} from './text.js';
 
 export class Copies {
   #now;
   #period;
+  #history;
   #route = {};
   #name = '';      // the key as the page shows it
-  #path = '';      // of the next request
+  #path = '';      // of the key, for the next request
   #request = null; // aborts the request in progress
   #last = null;    // {at, answer} or {at, failure}
 
@@ -19,10 +22,12 @@ export class Copies {
   constructor(now, period) {
     this.#now = now;
     this.#period = period;
+    this.#history = new KeyHistory(now);
   }
 
-  // close ends a request.
+  // close ends the requests.
   close() {
+    this.#history.close();
     this.#request?.abort();
     this.#request = null;
   }
@@ -55,8 +60,11 @@ export class Copies {
     const repeats = !large && (!last?.failure || isPassing(last.failure));
     const isDue = !last || Math.abs(now - last.at) >= this.#period;
     if (repeats && isDue && !this.#request) this.#ask().then(done);
+    // The history needs no other member, so a large cluster shows it before the button is pressed.
+    const awaitsButton = !last && !this.#request;
+    if (last?.answer || awaitsButton) this.#history.update(`${this.#path}/history`, ownVersion(last?.answer));
     if (!last) {
-      if (!this.#request) say(`The cluster has ${thousands(members.length)} members, so the page asks them only when you press the button.`);
+      if (awaitsButton) say(`The cluster has ${thousands(members.length)} members, so the page asks them only when you press the button.`);
       return;
     }
     write(byID('story-age'), `Asked at ${dated(last.at, now)}.${repeats ? '' : ' Press the button to ask again.'}`);
@@ -66,7 +74,7 @@ export class Copies {
 
   async #ask() {
     const {signal} = this.#request = new AbortController();
-    const result = await ask(this.#path, signal).then(a => a.json()).then(answer => ({answer}), failure => ({failure}));
+    const result = await ask(`${this.#path}/members`, signal).then(a => a.json()).then(answer => ({answer}), failure => ({failure}));
     if (signal.aborted) return;
     this.#request = null;
     this.#last = {at: this.#now(), ...result};
@@ -78,7 +86,7 @@ export class Copies {
   }
 
   #pathOf(key) {
-    return `${mapPath(this.#route.map)}/entries/${encodeURIComponent(key)}/members`;
+    return `${mapPath(this.#route.map)}/entries/${encodeURIComponent(key)}`;
   }
 
   // rename changes the key's name in the title, and in the form unless somebody has typed there.

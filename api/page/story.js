@@ -46,6 +46,12 @@ function order(e) {
   return `${String(seconds).padStart(12, '0')}.${fraction.padEnd(9, '0')} ${String(e.logical).padStart(10, '0')} ${e.node}`;
 }
 
+// ownVersion returns a text that changes with this member's version of the key. It is empty without a version.
+export function ownVersion(answer) {
+  const own = answer?.members.find(h => h.self);
+  return own && hasVersion(own) ? order(own.entry) : '';
+}
+
 function sentences(held, versions, without, now) {
   const texts = [], all = held.length;
   const did = e => `${e.found ? 'found' : e.deleted ? 'deleted' : 'written'} by ${e.node} at ${clock(e.time, now)}`;
