@@ -613,10 +613,6 @@ func (cs *Conns) imported() { cs.Preexisting.endRecall() }
 // method is needed even in a map without options.
 func (cs *Conns) hasImported() bool { return cs.Preexisting.imported }
 
-// isPresent reports whether a member is not known to be absent. This method is needed even in a map
-// without options.
-func (cs *Conns) isPresent(member string) bool { return cs.Owners.Presence(member).AbsentSince == 0 }
-
 // startsTimers reports whether the agent starts the timers of elements.
 func (cs *Conns) startsTimers() bool { return cs.m.options.adoptsTimers() }
 
