@@ -160,6 +160,7 @@ func TestFrozenDiskDelaysOnlyHistory(t *testing.T) {
 		hosts[0].RemoveKeys(t, 0, 40)
 		nodetest.Pass(10 * time.Second)
 		hosts[1].WantContent(t, nil)
+		wantRefusal(t, hosts[1], since, "does not answer")
 		hosts[1].Disk.Resume()
 		undo(t, hosts[1], node.UndoOptions{Since: since})
 		hosts[0].WantContent(t, good)

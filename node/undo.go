@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -15,6 +16,11 @@ import (
 	"github.com/mapgossip/mapgossip/internal/text/phrase"
 	"github.com/mapgossip/mapgossip/node/status"
 )
+
+// historyTimeout is how long a command waits for the disk to take the latest changes.
+const historyTimeout = 10 * time.Second
+
+var errHistoryStalled = errors.New("the disk of the state directory does not answer: ask another member")
 
 // UndoOptions select the changes that Undo takes back, by the clocks of their writers.
 type UndoOptions struct {
@@ -95,6 +101,8 @@ func (n *Node) historyOf(ctx context.Context, mapName string) (_ *history.Files,
 	}); err != nil {
 		return nil, "", err
 	}
+	ctx, cancel := context.WithTimeoutCause(ctx, historyTimeout, errHistoryStalled)
+	defer cancel()
 	files, err := await(ctx)
 	if err != nil {
 		return nil, "", fmt.Errorf("map %s: %w", mapName, err)
