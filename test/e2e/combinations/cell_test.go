@@ -64,7 +64,7 @@ type kind struct {
 	schema.Field
 	text   string
 	widths []int // in bytes
-	// control is what the control declares. It is empty unless undeclared bytes would pass.
+	// control is what the control declares. It is empty unless undeclared bytes would pass, or be refused.
 	control string
 }
 
@@ -98,9 +98,9 @@ func kinds() []kind {
 		declare(value, "local initial", "local", 8, 4, 2, 1),
 		declare(value, "local bits 8-31", "local", 8, 4),
 		declare(value, "local references", "local", 4, 8),
-		declare(value, "count", "", 8, 4),
-		declare(value, "count up", "", 8, 4),
-		declare(value, "count since start", "", 8, 4),
+		declare(value, "count", "same", 8, 4),
+		declare(value, "count up", "same", 8, 4),
+		declare(value, "count since start", "same", 8, 4),
 	}
 }
 

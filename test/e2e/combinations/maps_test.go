@@ -107,13 +107,17 @@ func (r *run) load(h int) {
 	if r.option == evictDeletes && r.isLRU() && h != a { // A flood must evict only on host a.
 		spec.MaxEntries *= 4
 	}
+	var counters []member
+	if counter, counts := r.counter(); counts {
+		counters = append(counters, counter)
+	}
 	l.maps, l.programs = nil, nil
 	if r.form == fallback {
 		l.fallback = r.pin(h, "_fallback", r.create(spec))
 	}
 	for len(l.maps) == 0 || (r.form == inner && len(l.maps) < 2) {
 		m := r.create(spec)
-		program, err := newProgram(m)
+		program, err := newProgram(m, counters)
 		r.must(err)
 		r.closers = append(r.closers, program)
 		l.maps, l.programs = append(l.maps, m), append(l.programs, program)

@@ -112,7 +112,7 @@ func (c cell) spec(l layout) *ebpf.MapSpec {
 
 const typeRHash = ebpf.MapType(35) // BPF_MAP_TYPE_RHASH
 
-// An operation is what a packet makes the program do. A store or an addition adds its width.
+// An operation is what a packet makes the program do. A store adds its width.
 const (
 	opUpdate = 0
 	opDelete = 16
@@ -129,7 +129,9 @@ const (
 )
 
 // newProgram loads an XDP program that changes m as each packet says. It returns 0 after a success.
-func newProgram(m *ebpf.Map) (*ebpf.Program, error) {
+// It can add only to the given counters, because the agent holds a map back in which programs count
+// without a field.
+func newProgram(m *ebpf.Map, counters []member) (*ebpf.Program, error) {
 	const packet, op, offset = asm.R6, asm.R7, asm.R8
 	code := asm.Instructions{
 		asm.LoadMem(packet, asm.R1, 0, asm.Word),
@@ -155,17 +157,18 @@ func newProgram(m *ebpf.Map) (*ebpf.Program, error) {
 		asm.JEq.Imm(asm.R0, 0, "fail"),
 		asm.LoadMem(asm.R1, packet, packetValue, asm.DWord),
 	}
-	inPlace := func(operation int, size asm.Size, write asm.Instruction) {
-		width := int32(size.Sizeof())
-		body := asm.Instructions{asm.And.Imm(offset, int32(m.ValueSize())-width), asm.Add.Reg(asm.R0, offset), write, asm.Mov.Imm(asm.R0, 0), asm.Return()}
-		skip := asm.Instruction{OpCode: asm.JNE.Op(asm.ImmSource), Dst: op, Constant: int64(operation) + int64(width), Offset: int16(len(body))}
+	inPlace := func(operation int, writes ...asm.Instruction) {
+		body := append(writes, asm.Mov.Imm(asm.R0, 0), asm.Return())
+		skip := asm.Instruction{OpCode: asm.JNE.Op(asm.ImmSource), Dst: op, Constant: int64(operation), Offset: int16(len(body))}
 		code = append(append(code, skip), body...)
 	}
-	for _, size := range []asm.Size{asm.Byte, asm.Half, asm.Word, asm.DWord} {
-		inPlace(opStore, size, asm.StoreMem(asm.R0, 0, asm.R1, size))
+	sizes := map[int]asm.Size{1: asm.Byte, 2: asm.Half, 4: asm.Word, 8: asm.DWord}
+	for _, width := range []int{1, 2, 4, 8} {
+		bound := asm.And.Imm(offset, int32(m.ValueSize())-int32(width))
+		inPlace(opStore+width, bound, asm.Add.Reg(asm.R0, offset), asm.StoreMem(asm.R0, 0, asm.R1, sizes[width]))
 	}
-	for _, size := range []asm.Size{asm.Word, asm.DWord} {
-		inPlace(opAdd, size, asm.StoreXAdd(asm.R0, asm.R1, size))
+	for _, c := range counters {
+		inPlace(opAdd, asm.Add.Imm(asm.R0, int32(c.at)), asm.StoreXAdd(asm.R0, asm.R1, sizes[c.width]))
 	}
 	code = append(code, asm.Mov.Imm(asm.R0, 1).WithSymbol("fail"), asm.Return())
 	return ebpf.NewProgram(&ebpf.ProgramSpec{Name: "cell", Type: ebpf.XDP, License: "GPL", Instructions: code})

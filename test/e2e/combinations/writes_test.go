@@ -185,8 +185,7 @@ func (r *run) add(p place, n uint64) {
 		local[r.slot(p)] = exactly(now)
 		r.store(p, r.start, now)
 	}
-	counter, _ := r.counter()
-	r.must(r.send(p, opAdd+counter.width, counter.at, binary.LittleEndian.AppendUint64(nil, n)))
+	r.must(r.send(p, opAdd, 0, binary.LittleEndian.AppendUint64(nil, n)))
 	r.sum += n
 }
 
