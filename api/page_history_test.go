@@ -72,7 +72,7 @@ func (a *historyAgent) staysAt(p *tab, want int32) {
 func TestPageShowsHistory(t *testing.T) {
 	a := newHistoryAgent(t, node.MapConfig{})
 	p := a.open(t)
-	p.says("#history-note", "It has no entry for this key.")
+	p.says("#history-note", "does not have it")
 	key := append(binary.NativeEndian.AppendUint32(nil, 24), 192, 0, 2, 0)
 	for _, value := range []byte{1, 2} {
 		if err := a.bans.Write(key, []byte{value}, 0); err != nil {
@@ -87,7 +87,7 @@ func TestPageShowsHistory(t *testing.T) {
 	a.staysAt(p, 4)
 
 	p.goTo("#map=bans&key=198.51.100.0/24")
-	p.says("#history-note", "It has no entry for this key.")
+	p.says("#history-note", "does not have it")
 	p.rows("#history tbody tr", 0)
 	p.goTo("#map=bans&key=192.0.2.0/24")
 	p.says("#history td", "deleted")
@@ -98,7 +98,7 @@ func TestPageShowsHistory(t *testing.T) {
 	a.staysAt(p, 6)
 	p.fits()
 	p.shoot("history")
-	p.quiet(a.origin)
+	p.quiet(a.origin, "status of 404")
 }
 
 // TestPageWithoutHistory: the page shows why it has no history, and repeats a request only for the button.

@@ -47,10 +47,9 @@ export class KeyHistory {
 function note(last, now) {
   if (!last) return 'Reading the history …';
   const {at, answer, failure} = last;
-  if (failure?.status === 409) return failure.message; // The map has no history.
+  if ([404, 409].includes(failure?.status)) return failure.message; // The key or the map has no history.
   if (failure) return isPassing(failure) ? `The history was not read: ${failure.message}. Press the button to ask again.` : refusal(failure);
-  const empty = answer.entries.length === 0 ? ' It has no entry for this key.' : '';
-  return `This member's history begins at ${clock(answer.begins, now)}.${empty} Asked at ${dated(at, now)}.`;
+  return `This member's history begins at ${clock(answer.begins, now)}. Asked at ${dated(at, now)}.`;
 }
 
 const row = (e, now) => [
