@@ -42,7 +42,7 @@ type Purges struct {
 	held    []*[pageSlots]loss // held has the latest loss of each slot while there are windows.
 }
 
-// window counts what has become of the entries that were there at its start.
+// window counts how many entries of the list were lost in the minute after start, and how many are back.
 type window struct {
 	start, opened int64 // start is the version of a loss, and opened is when Current first saw the window.
 	entries       int

@@ -9,8 +9,8 @@ import (
 // failoverCleanup is how long after a member's disappearance programs may be deleting its entries as routine.
 const failoverCleanup = 10 * time.Minute
 
-// List says how many deletes last, and which merges are changes that an operator may want to undo. It
-// also detects two dangers to a blocklist or a similar map, so that the user can be warned:
+// List has the rules for a map without connections, such as a blocklist: how many tombstones it keeps
+// for good, and which merges its history records. It also detects two dangers, for a warning:
 //   - Entries expire although a program keeps renewing them, because the agent cannot see the renewals.
 //   - Deleted elements return after a restart without state.
 type List struct {
