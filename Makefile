@@ -229,7 +229,7 @@ lint:
 	for module in $(MODULES); do $(GO) vet -C $$module -tags $(TAGS) ./...; done
 	@# The go command sets the remaining tags, which only these packages test.
 	CGO_ENABLED=1 $(GO) test -race -vet=off -c -o /dev/null ./gossip
-	GOOS=darwin $(GO) build ./gossip/transport
+	GOOS=darwin $(GO) build ./gossip/internal/transport
 	GOARCH=arm64 $(GO) build ./test/lab
 	$(GO) run $(STATICCHECK) -tags $(TAGS) ./...
 	@$(INSTALL) shellcheck

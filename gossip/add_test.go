@@ -3,7 +3,7 @@ package gossip
 import (
 	"context"
 	"fmt"
-	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/wire"
 	"strings"
 	"sync"
 	"testing"

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/mapgossip/mapgossip/gossip/internal/transport"
 	"github.com/mapgossip/mapgossip/gossip/internal/worker"
-	"github.com/mapgossip/mapgossip/gossip/transport"
 )
 
 // Here a member finds out at which address others reach it: from the route to its seeds, and
@@ -43,10 +43,13 @@ func (c *Cluster) Stray() bool {
 // lookInterval is between two looks at the addresses of this host.
 const lookInterval = time.Second
 
+// HostAddr is one address of this host. A Transport whose host can change its address lists them.
+type HostAddr = transport.HostAddr
+
 // surroundings is what a Transport knows of the host that it runs on. One without it, of a
 // test, keeps one address.
 type surroundings interface {
-	HostAddrs() ([]transport.HostAddr, error)
+	HostAddrs() ([]HostAddr, error)
 	Way(to netip.Addr) (from netip.Addr, own bool, err error)
 	// ReachedAt returns at which of its addresses other hosts connected to this one, by
 	// the address of the other host.

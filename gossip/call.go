@@ -7,7 +7,7 @@ import (
 	"strconv"
 
 	"github.com/mapgossip/mapgossip/gossip/internal/swim"
-	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/wire"
 )
 
 // A call is a join attempt at an address where any member may answer: a seed may be a virtual

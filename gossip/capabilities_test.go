@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/wire"
 )
 
 // Members learn each other's capabilities when they meet. They also learn a capability that they do

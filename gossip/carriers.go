@@ -1,6 +1,6 @@
 package gossip
 
-import "github.com/mapgossip/mapgossip/gossip/wire"
+import "github.com/mapgossip/mapgossip/internal/wire"
 
 // Carriers says which member handles the traffic of each entry in one map. Usually that is the
 // entry's last writer. But after a takeover, an idle connection names the former active host as its

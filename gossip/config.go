@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
-	"github.com/mapgossip/mapgossip/gossip/transport"
-	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/gossip/internal/transport"
+	"github.com/mapgossip/mapgossip/internal/wire"
 )
 
 // Each of these errors comes wrapped in a sentence that says what failed and what to do

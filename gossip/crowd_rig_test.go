@@ -19,7 +19,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/internal/rumor"
 	"github.com/mapgossip/mapgossip/gossip/internal/swim"
 	"github.com/mapgossip/mapgossip/gossip/internal/worker"
-	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/wire"
 )
 
 // crowd surrounds one real agent with thousands of members on loopback. A Cluster for each member

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/wire"
 	testseed "github.com/mapgossip/mapgossip/test/seed"
 )
 

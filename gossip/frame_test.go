@@ -5,7 +5,7 @@ import (
 	"hash/crc32"
 
 	"github.com/mapgossip/mapgossip/crdt"
-	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/wire"
 )
 
 // The frames of package wire by hand, so that a test can write wrong ones.

@@ -25,7 +25,7 @@ import (
 
 	"github.com/hashicorp/yamux"
 
-	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/wire"
 )
 
 // What package transport does with a connection.
@@ -276,7 +276,7 @@ func (l *countingLog) logger() *slog.Logger {
 // samples is one frame of each kind: the golden files of package wire.
 func samples() map[string][]byte {
 	frames := make(map[string][]byte)
-	files, _ := filepath.Glob("wire/testdata/*.hex")
+	files, _ := filepath.Glob("../internal/wire/testdata/*.hex")
 	for _, file := range files {
 		name := strings.TrimSuffix(filepath.Base(file), ".hex")
 		dump, err := os.ReadFile(file)

@@ -20,7 +20,7 @@ import (
 	"github.com/hashicorp/yamux"
 
 	"github.com/mapgossip/mapgossip/crdt"
-	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/wire"
 )
 
 // attacks in turn. Those of a stranger have no key.

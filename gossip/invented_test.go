@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/mapgossip/mapgossip/gossip/internal/swim"
-	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/wire"
 	"github.com/vmihailenco/msgpack/v5"
 )
 

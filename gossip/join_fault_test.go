@@ -4,7 +4,7 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/mapgossip/mapgossip/gossip/transport"
+	"github.com/mapgossip/mapgossip/gossip/internal/transport"
 )
 
 // The message for a failed join names the specific cause and its remedy.

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/internal/swim"
-	"github.com/mapgossip/mapgossip/gossip/wire"
 	"github.com/mapgossip/mapgossip/internal/sched/stall"
+	"github.com/mapgossip/mapgossip/internal/wire"
 )
 
 // Other members cannot install a key where maxInstalled are: each may be tried on each

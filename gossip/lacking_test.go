@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/wire"
 )
 
 // TestLacking: members come to know which maps another one lacks: of its configuration, or of

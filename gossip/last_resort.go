@@ -3,7 +3,7 @@ package gossip
 import (
 	"slices"
 
-	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/wire"
 )
 
 // Readiness never takes the last usable hosts out of service. Two rules follow: the last member of

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/internal/antientropy"
-	"github.com/mapgossip/mapgossip/gossip/transport"
+	"github.com/mapgossip/mapgossip/gossip/internal/transport"
 	"github.com/mapgossip/mapgossip/test/need"
 )
 

@@ -11,8 +11,8 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip/internal/rumor"
-	"github.com/mapgossip/mapgossip/gossip/wire"
 	"github.com/mapgossip/mapgossip/internal/text/phrase"
+	"github.com/mapgossip/mapgossip/internal/wire"
 )
 
 // localMap is one replicated map of this member.

@@ -4,8 +4,8 @@ import (
 	"hash/fnv"
 	"sync"
 
-	"github.com/mapgossip/mapgossip/gossip/wire"
 	"github.com/mapgossip/mapgossip/internal/field/outline"
+	"github.com/mapgossip/mapgossip/internal/wire"
 )
 
 // An outline is the field layout of a map's key and value (package outline). Maps of equal type and

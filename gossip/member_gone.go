@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/internal/overlay"
-	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/wire"
 )
 
 // A member that is gone stays relevant for as long as it is awaited, that is, expected back. Until

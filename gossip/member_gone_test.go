@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/wire"
 )
 
 // A member that was away answers polls with a list (its roster) that names members which departed long

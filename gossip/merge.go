@@ -14,7 +14,7 @@ import (
 	"github.com/hashicorp/memberlist"
 	"github.com/mapgossip/mapgossip/gossip/internal/swim"
 	"github.com/mapgossip/mapgossip/gossip/internal/worker"
-	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/wire"
 )
 
 // What identity.go decides is carried out here.

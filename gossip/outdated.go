@@ -4,7 +4,7 @@ import (
 	"errors"
 	"net"
 
-	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/wire"
 )
 
 // An outdated member runs a release that this one cannot talk to (wire.IsOutdated). It never becomes a

@@ -11,7 +11,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 	"github.com/mapgossip/mapgossip/gossip/internal/swim"
-	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/wire"
 )
 
 // outdatedMeta describes a member of 0.4.0. Its cluster ID outranks all others.

@@ -4,8 +4,8 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/internal/swim"
-	"github.com/mapgossip/mapgossip/gossip/wire"
 	"github.com/mapgossip/mapgossip/internal/sched/throttle"
+	"github.com/mapgossip/mapgossip/internal/wire"
 )
 
 // memberlist passes each packet through two goroutines and a queue before it delivers the payload.

@@ -18,8 +18,8 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip/internal/rumor"
 	"github.com/mapgossip/mapgossip/gossip/internal/swim"
-	"github.com/mapgossip/mapgossip/gossip/transport"
-	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/gossip/internal/transport"
+	"github.com/mapgossip/mapgossip/internal/wire"
 )
 
 // The goroutine that reads packets merges a single change itself. If the merge blocks, a second

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/wire"
 )
 
 // between starts two hosts on two networks, and the router between them.

@@ -7,8 +7,8 @@ import (
 
 	"github.com/hashicorp/memberlist"
 	"github.com/mapgossip/mapgossip/gossip/internal/reachability"
-	"github.com/mapgossip/mapgossip/gossip/transport"
-	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/gossip/internal/transport"
+	"github.com/mapgossip/mapgossip/internal/wire"
 )
 
 // This file connects package reachability to the membership and the port.

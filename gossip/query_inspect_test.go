@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/wire"
 )
 
 // A query to all members of a large cluster is in progress at only a few of them, and reaches all.

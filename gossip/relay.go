@@ -11,8 +11,8 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/internal/overlay"
 	"github.com/mapgossip/mapgossip/gossip/internal/swim"
 	"github.com/mapgossip/mapgossip/gossip/internal/worker"
-	"github.com/mapgossip/mapgossip/gossip/wire"
 	"github.com/mapgossip/mapgossip/internal/sched/random"
+	"github.com/mapgossip/mapgossip/internal/wire"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/mapgossip/mapgossip/gossip/transport"
+	"github.com/mapgossip/mapgossip/gossip/internal/transport"
 	"github.com/mapgossip/mapgossip/internal/text/phrase"
 )
 

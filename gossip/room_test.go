@@ -1,7 +1,7 @@
 package gossip
 
 import (
-	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/wire"
 	"math"
 	"testing"
 	"time"

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
-	"github.com/mapgossip/mapgossip/gossip/transport"
-	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/gossip/internal/transport"
+	"github.com/mapgossip/mapgossip/internal/wire"
 )
 
 // run is this member under one name at one address. In memberlist a name keeps its address, so a

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/mapgossip/mapgossip/gossip/internal/overlay"
-	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/wire"
 )
 
 // A new member publishes each of its first three comparisons at once. An established member that

@@ -11,7 +11,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/internal/antientropy"
 	"github.com/mapgossip/mapgossip/gossip/internal/reachability"
 	"github.com/mapgossip/mapgossip/gossip/internal/rumor"
-	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/wire"
 )
 
 // This file connects package antientropy to the membership, the maps and the network. digest.go

@@ -1,6 +1,6 @@
 package mapwatch
 
-import "github.com/mapgossip/mapgossip/mapwatch/bpfmap"
+import "github.com/mapgossip/mapgossip/internal/bpf/bpfmap"
 
 // Shape describes a map. See [bpfmap.Shape].
 type Shape = bpfmap.Shape

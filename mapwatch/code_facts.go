@@ -12,7 +12,7 @@ import (
 	"github.com/cilium/ebpf/asm"
 	"github.com/cilium/ebpf/btf"
 
-	"github.com/mapgossip/mapgossip/mapwatch/code"
+	"github.com/mapgossip/mapgossip/internal/bpf/code"
 	"github.com/mapgossip/mapgossip/mapwatch/internal/sys"
 )
 

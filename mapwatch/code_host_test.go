@@ -20,8 +20,8 @@ import (
 	"github.com/cilium/ebpf/rlimit"
 	"golang.org/x/sys/unix"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/code"
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/test/caps"
 	"github.com/mapgossip/mapgossip/test/need"
 )
@@ -49,7 +49,7 @@ func TestUses(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	want, err := os.ReadFile("code/testdata/gateway.txt")
+	want, err := os.ReadFile("../internal/bpf/code/testdata/gateway.txt")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -13,8 +13,8 @@ import (
 
 	"github.com/cilium/ebpf"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/test/need"
 )
 

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"time"
 
-	"github.com/mapgossip/mapgossip/mapwatch/code"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
+	"github.com/mapgossip/mapgossip/internal/bpf/code"
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 )
 
 // Kernel is the kernel of one host, as far as replication needs it. Host is the
@@ -115,6 +115,10 @@ type InsertSearcher interface {
 	Inserts() Scanner
 }
 
+// Layout is the type of a key or a value. A program that overrides the method Layouts of a Map or
+// of a Node needs this name. See [layout.Layout].
+type Layout = layout.Layout
+
 // Map is an open map. It keeps the kernel's map alive until Close. It is safe
 // for concurrent use.
 type Map interface {
@@ -122,7 +126,7 @@ type Map interface {
 
 	// Layouts returns the types of key and value from the map's BTF, or zero
 	// values without BTF.
-	Layouts() (key, value layout.Layout)
+	Layouts() (key, value Layout)
 
 	// Lookup returns a copy of the value of key. In an LPM trie it looks for
 	// exactly that prefix. Errors: ErrNotFound if the map has no such key,

@@ -12,8 +12,8 @@ import (
 	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 	"github.com/mapgossip/mapgossip/mapwatch/internal/sys"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
 // ABI with bpf/tally.bpf.c.

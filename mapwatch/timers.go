@@ -12,8 +12,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 	"github.com/mapgossip/mapgossip/mapwatch/internal/sys"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
 // hostTimers runs the program of bpf/timers.bpf.c.

@@ -11,8 +11,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 	"github.com/mapgossip/mapgossip/mapwatch/internal/sys"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
 // ABI with bpf/window.bpf.c.

@@ -8,8 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 	"github.com/mapgossip/mapgossip/test/simnet"

@@ -12,7 +12,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 	"github.com/mapgossip/mapgossip/node"
 )
 

@@ -5,8 +5,8 @@ import (
 	"strings"
 
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
-	"github.com/mapgossip/mapgossip/mapwatch/code"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
+	"github.com/mapgossip/mapgossip/internal/bpf/code"
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 )
 
 // askPortOrder adds a question for each shared map whose types have ports without a byte order. It

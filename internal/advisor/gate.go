@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/code"
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
 
 // Gate is a Bloom filter that programs ask before they look a key up in a list. The kernel cannot

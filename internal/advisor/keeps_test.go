@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/code"
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
 
 // constantsFor returns a map that has one element with a constant value for each key of another map.

@@ -5,11 +5,11 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
+	"github.com/mapgossip/mapgossip/internal/bpf/code"
 	"github.com/mapgossip/mapgossip/internal/field/schema"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/sys/privilege"
 	"github.com/mapgossip/mapgossip/internal/text/phrase"
-	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
 
 // With idle-timeout or "deletes: newest", only the host that owns an element may delete it. So a

@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
-	"github.com/mapgossip/mapgossip/mapwatch/code"
+	"github.com/mapgossip/mapgossip/internal/bpf/code"
 )
 
 const isNumbered = "each host numbers its rows, and the agent translates these numbers"

@@ -7,10 +7,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/code"
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/mapwatch/code"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
 // typedMap is a TypedMap without a kernel.

@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
+	"github.com/mapgossip/mapgossip/internal/bpf/code"
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/mapwatch/code"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
 // TestUndeclaredCounters checks that the message offers only fields that the map can have.

@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 	"github.com/mapgossip/mapgossip/internal/field/schema"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
 // proposeTwins gives each map without traffic the options of a busy twin. Twins are the IPv4 and

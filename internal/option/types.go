@@ -3,9 +3,9 @@ package option
 import (
 	"fmt"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 	"github.com/mapgossip/mapgossip/internal/field/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
 // HostTypes returns the key and value types of a kernel map, from the object file m.Types if set,

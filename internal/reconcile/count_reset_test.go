@@ -14,9 +14,9 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
 // The model has one element with one rising counter. Each addition, and each number that is set, is

@@ -13,9 +13,9 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
 const countedElements = 3

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
 // handle is a Map that was opened for replication.

@@ -11,8 +11,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/code"
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
 
 // Kernel implements mapwatch.Kernel in memory. It is safe for concurrent use.

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
 // elementTimer is the bpf_timer of one element. When it fires, it deletes the element, unless

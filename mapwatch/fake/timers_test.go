@@ -6,9 +6,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
 // TestTimers: an element goes when it has been idle, whatever uses it until then, and one that

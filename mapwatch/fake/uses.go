@@ -4,7 +4,7 @@ import (
 	"context"
 	"slices"
 
-	"github.com/mapgossip/mapgossip/mapwatch/code"
+	"github.com/mapgossip/mapgossip/internal/bpf/code"
 )
 
 // SetUses sets what the one loaded program does with the elements of m. The Map of a Use may be 0.

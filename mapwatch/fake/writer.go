@@ -1,8 +1,8 @@
 package fake
 
 import (
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
 // layouts are the types of a map; zero: it has no BTF.

@@ -9,8 +9,8 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
 func lookupCopies(t *testing.T, s Subject) {

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
 // tallyFollowsTwin compares random exchanges with plain sums, while a program adds, overwrites and

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
 // windowFollowsTwin adds to random counters, while a program overwrites and deletes elements.

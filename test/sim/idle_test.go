@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/mapgossip/mapgossip/gossip/transport"
+	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/test/nodetest"
@@ -60,9 +60,9 @@ type momentsTransport struct {
 	at netip.Addr
 }
 
-func (t momentsTransport) HostAddrs() ([]transport.HostAddr, error) {
+func (t momentsTransport) HostAddrs() ([]gossip.HostAddr, error) {
 	t.see()
-	return []transport.HostAddr{{Prefix: netip.PrefixFrom(t.at, 24)}}, nil
+	return []gossip.HostAddr{{Prefix: netip.PrefixFrom(t.at, 24)}}, nil
 }
 
 func (t momentsTransport) Way(to netip.Addr) (netip.Addr, bool, error) { return t.at, to == t.at, nil }

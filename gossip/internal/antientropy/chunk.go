@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/mapgossip/mapgossip/crdt"
-	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/wire"
 )
 
 // chunk holds the state of one round of a session, which compares a group of buckets that have

@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 
 	"github.com/mapgossip/mapgossip/crdt"
-	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/wire"
 	_ "github.com/mapgossip/mapgossip/test/raceproc" // The tests run in virtual time.
 )
 

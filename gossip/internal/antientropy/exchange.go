@@ -10,7 +10,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/gossip/internal/rpc"
 	"github.com/mapgossip/mapgossip/gossip/internal/worker"
-	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/wire"
 )
 
 const (

@@ -2,7 +2,7 @@ package antientropy
 
 import (
 	"github.com/mapgossip/mapgossip/crdt"
-	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/wire"
 )
 
 // While hosts write, most sessions find only the few entries that are in flight, and 32 KB of

@@ -11,8 +11,8 @@ import (
 
 	"github.com/mapgossip/mapgossip/gossip/internal/rpc"
 	"github.com/mapgossip/mapgossip/gossip/internal/worker"
-	"github.com/mapgossip/mapgossip/gossip/wire"
 	"github.com/mapgossip/mapgossip/internal/sched/random"
+	"github.com/mapgossip/mapgossip/internal/wire"
 	"golang.org/x/sync/semaphore"
 )
 

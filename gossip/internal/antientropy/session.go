@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/mapgossip/mapgossip/crdt"
-	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/wire"
 )
 
 // entriesPerRead is about how many entries one read of the store visits. Merges wait meanwhile, for

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/mapgossip/mapgossip/crdt"
-	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/wire"
 	"github.com/mapgossip/mapgossip/test/seed"
 )
 

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/wire"
 	"github.com/mapgossip/mapgossip/test/seed"
 )
 

@@ -9,8 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/mapgossip/mapgossip/gossip/transport"
-	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/gossip/internal/transport"
+	"github.com/mapgossip/mapgossip/internal/wire"
 	_ "github.com/mapgossip/mapgossip/test/raceproc"
 )
 

@@ -1,8 +1,8 @@
 package reachability
 
 import (
-	"github.com/mapgossip/mapgossip/gossip/transport"
-	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/gossip/internal/transport"
+	"github.com/mapgossip/mapgossip/internal/wire"
 )
 
 // Diagnosis describes the fault on the path between this member and another member.

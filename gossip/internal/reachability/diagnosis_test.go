@@ -4,8 +4,8 @@ import (
 	"reflect"
 	"testing"
 
-	"github.com/mapgossip/mapgossip/gossip/transport"
-	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/gossip/internal/transport"
+	"github.com/mapgossip/mapgossip/internal/wire"
 )
 
 func TestDiagnose(t *testing.T) {

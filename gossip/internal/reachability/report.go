@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/wire"
 )
 
 // notifyLocked sends a member the list of this member's broken paths, in the background.

@@ -11,8 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/mapgossip/mapgossip/gossip/wire"
 	"github.com/mapgossip/mapgossip/internal/sched/random"
+	"github.com/mapgossip/mapgossip/internal/wire"
 	_ "github.com/mapgossip/mapgossip/test/raceproc"
 	"github.com/mapgossip/mapgossip/test/seed"
 )

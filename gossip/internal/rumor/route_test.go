@@ -2,7 +2,7 @@ package rumor
 
 import (
 	"fmt"
-	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/wire"
 	"testing"
 )
 

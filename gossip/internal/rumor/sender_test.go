@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
-	"github.com/mapgossip/mapgossip/gossip/wire"
 	"github.com/mapgossip/mapgossip/internal/sched/random"
+	"github.com/mapgossip/mapgossip/internal/wire"
 	"github.com/mapgossip/mapgossip/test/seed"
 )
 

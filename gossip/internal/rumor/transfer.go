@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/mapgossip/mapgossip/crdt"
-	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/wire"
 	"golang.org/x/sync/semaphore"
 )
 

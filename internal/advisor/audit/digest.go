@@ -9,11 +9,11 @@ import (
 	"slices"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/code"
 	"github.com/mapgossip/mapgossip/internal/field/schema"
 	"github.com/mapgossip/mapgossip/internal/hostmap/scan"
 	"github.com/mapgossip/mapgossip/internal/sched/throttle"
 	"github.com/mapgossip/mapgossip/internal/text/phrase"
-	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/node/status"
 )
 

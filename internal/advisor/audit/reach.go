@@ -9,9 +9,9 @@ import (
 	"strings"
 	"unicode"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/code"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
 
 // reach is the set of maps that are related to the replicated maps: the maps of the programs that

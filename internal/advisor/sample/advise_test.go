@@ -12,8 +12,8 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 	"github.com/mapgossip/mapgossip/internal/field/schema"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
 // conn is struct conn { __u8 type; char flags:4; …; __u64 last_seen; __u32 ifindex; __u32 packets; }.

@@ -3,9 +3,9 @@ package sample
 import (
 	"slices"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/code"
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 	"github.com/mapgossip/mapgossip/internal/field/schema"
-	"github.com/mapgossip/mapgossip/mapwatch/code"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
 // The code shows an access by an index as one to the first element of an array. Only the types say

@@ -3,8 +3,8 @@ package sample
 import (
 	"slices"
 
-	"github.com/mapgossip/mapgossip/mapwatch/code"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
+	"github.com/mapgossip/mapgossip/internal/bpf/code"
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 )
 
 // changesInPlace reports whether a use changes the value of an existing element.

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/code"
 	"github.com/mapgossip/mapgossip/internal/field/schema"
-	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
 
 // minAllocated is how many new elements must have ports from an allocator before it counts as

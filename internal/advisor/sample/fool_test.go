@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 	"github.com/mapgossip/mapgossip/internal/field/schema"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
 // flow is the state of one element of a simulated program, from which its struct members are computed.

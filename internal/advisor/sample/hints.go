@@ -4,8 +4,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/mapgossip/mapgossip/mapwatch/code"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
+	"github.com/mapgossip/mapgossip/internal/bpf/code"
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 )
 
 // LowestPort is the lowest value at which a port counter may start. A counter that wraps to less is

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/code"
 	"github.com/mapgossip/mapgossip/internal/field/schema"
-	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
 
 // Life summarizes how the elements of a map were inserted, used and deleted while it was sampled.

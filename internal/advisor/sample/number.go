@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/code"
 	"github.com/mapgossip/mapgossip/internal/field/schema"
-	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
 
 // Numbering says that a struct member of a map's elements holds the same number as a struct member

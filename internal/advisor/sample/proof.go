@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/code"
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 	"github.com/mapgossip/mapgossip/internal/field/schema"
-	"github.com/mapgossip/mapgossip/mapwatch/code"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
 // A proof rests on the programs' code alone, and never on a name or a sampled value. So hosts with

@@ -3,8 +3,8 @@ package sample
 import (
 	"slices"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 	"github.com/mapgossip/mapgossip/internal/field/schema"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
 // Keeper is a map whose elements refer to elements of another map. Key says how to build that map's

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 	"github.com/mapgossip/mapgossip/internal/field/schema"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
 // leaf is a building block of another map's key: a byte range of a key or value, or constant bytes.

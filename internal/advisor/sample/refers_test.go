@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 	"github.com/mapgossip/mapgossip/internal/field/schema"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
 // natTables returns the two tables of a NAT after some connections: the first maps client, server

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/code"
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 	"github.com/mapgossip/mapgossip/internal/field/schema"
-	"github.com/mapgossip/mapgossip/mapwatch/code"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
 // Round is a port counter: a number that says which port is next, and wraps from the last port to

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/code"
 	"github.com/mapgossip/mapgossip/internal/field/schema"
-	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
 
 // Watched has the samples of one map. It is ready to use once Key, Value and, for a per-CPU map, CPUs are set. It is not safe

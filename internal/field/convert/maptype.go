@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/bpfmap"
 	"github.com/mapgossip/mapgossip/internal/field/outline"
-	"github.com/mapgossip/mapgossip/mapwatch/bpfmap"
 )
 
 // Hash maps and arrays find an element by its whole key, and their entries have one value for all

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 	"github.com/mapgossip/mapgossip/internal/field/outline"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
 // member is a part of a key or value.

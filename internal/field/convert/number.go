@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"strconv"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 	"github.com/mapgossip/mapgossip/internal/text/private"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
 // number converts an integer, a bool or an enum. Numbers are extended to 64 bits by their sign.

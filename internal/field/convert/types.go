@@ -4,8 +4,8 @@ import (
 	"encoding/json"
 	"errors"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 	"github.com/mapgossip/mapgossip/internal/field/outline"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
 // maxBytes bounds the types that are read from a state directory. No kernel map has larger elements.

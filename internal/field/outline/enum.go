@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 )
 
 // unlistedPrefix begins the word that has the hash of the unlisted names, in 16 hex digits.

@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/mapgossip/mapgossip/gossip/wire"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
+	"github.com/mapgossip/mapgossip/internal/wire"
 )
 
 func number(name string, bytes int) layout.Field {

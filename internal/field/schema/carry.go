@@ -5,7 +5,7 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 )
 
 // Dumped is a key or a value of a dump, whose struct may have changed since.

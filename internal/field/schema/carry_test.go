@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 )
 
 // carriedPart compiles the fields for a packed struct of integers, such as "a:2 b:4" with their sizes.

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 	"github.com/mapgossip/mapgossip/internal/text/phrase"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
 // Schema holds the compiled fields of one map. It is immutable.

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 )
 
 // IsForm reports whether a field only declares how people type and read a member, with a word of the

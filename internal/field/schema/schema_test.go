@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 )
 
 // conn is struct conn { __u8 type; char flags:4; …; __u64 last_seen; __u32 ifindex; __u32 packets; }.

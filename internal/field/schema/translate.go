@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 )
 
 // Part translates the keys or the values of a map. Its methods append to dst, are safe for

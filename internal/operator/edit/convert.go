@@ -7,10 +7,10 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 	"github.com/mapgossip/mapgossip/internal/field/schema"
 	"github.com/mapgossip/mapgossip/internal/option/keytext"
 	"github.com/mapgossip/mapgossip/internal/text/phrase"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
 // A dump has each key and value twice, in hex and as text, but not their types. The hex counts while it

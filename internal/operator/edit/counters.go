@@ -8,10 +8,10 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 	"github.com/mapgossip/mapgossip/internal/field/schema"
 	"github.com/mapgossip/mapgossip/internal/option/keytext"
 	"github.com/mapgossip/mapgossip/internal/reconcile"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
 // The sums of count fields are kept apart from the entries (reconcile.Counts), so a write leaves

@@ -11,9 +11,9 @@ import (
 	"testing/iotest"
 	"unicode/utf16"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 	"github.com/mapgossip/mapgossip/internal/option/keytext"
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
 func formatOf(mapType string, keyBytes int, key layout.Layout) *Format {

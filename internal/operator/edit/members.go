@@ -4,10 +4,10 @@ import (
 	"math"
 	"slices"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 	"github.com/mapgossip/mapgossip/internal/field/schema"
 	"github.com/mapgossip/mapgossip/internal/option/keytext"
 	"github.com/mapgossip/mapgossip/internal/reconcile"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
 // A put replaces a whole value. But one that names some struct members may be meant to change just

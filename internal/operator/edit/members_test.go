@@ -5,9 +5,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 	"github.com/mapgossip/mapgossip/internal/field/schema"
 	"github.com/mapgossip/mapgossip/internal/option/keytext"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
 func TestOmittedMemberIsNamedAndItsAdviceIsAccepted(t *testing.T) {

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
 func TestLimitIsOnAnEntry(t *testing.T) {

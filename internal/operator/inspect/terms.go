@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 	"github.com/mapgossip/mapgossip/internal/option/keytext"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
 // This file splits the text of a filter into terms, and says what each term can mean.

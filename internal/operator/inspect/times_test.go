@@ -8,10 +8,10 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 	"github.com/mapgossip/mapgossip/internal/field/schema"
 	"github.com/mapgossip/mapgossip/internal/option/keytext"
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
 // A date from one host gives the same shared bytes on a host with another boot, and an age gives the

@@ -2,7 +2,7 @@ package inspect
 
 import (
 	"github.com/mapgossip/mapgossip/gossip"
-	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/wire"
 	"github.com/mapgossip/mapgossip/node/status"
 )
 

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
 var declaredShapes = map[string]mapwatch.Shape{

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
 var nameShape = mapwatch.Shape{Type: mapwatch.TypeHash, KeyBytes: 16}

@@ -5,8 +5,8 @@ import (
 	"strconv"
 	"testing"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
 func TestNumbers(t *testing.T) {

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 	"github.com/mapgossip/mapgossip/internal/option/syntax"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
 // TimeForms lists what ParseTime accepts, for messages. In a query, a bare + arrives as a space.

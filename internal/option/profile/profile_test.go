@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 	"github.com/mapgossip/mapgossip/internal/field/schema"
 	"github.com/mapgossip/mapgossip/internal/option/profile"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
 // TestProfiles holds each profile against the struct that it describes, made from the places of

@@ -45,7 +45,7 @@ func TestWithoutSource(t *testing.T) {
 	}
 }
 
-// Packages node, gossip and reconcile must draw all randomness from Config.Random, except for encryption.
+// Packages node, gossip, wire and reconcile must draw all randomness from Config.Random, except for encryption.
 func TestNoOtherSource(t *testing.T) {
 	const root, encryption = "../../..", "../../../gossip/internal/swim/seal.go"
 	harmless := []string{"Rand", "Source", "New", "NewPCG", "NewChaCha8"}
@@ -78,7 +78,7 @@ func TestNoOtherSource(t *testing.T) {
 		}
 		return nil
 	}
-	for _, dir := range []string{"node", "gossip", "internal/reconcile"} {
+	for _, dir := range []string{"node", "gossip", "internal/wire", "internal/reconcile"} {
 		if err := filepath.WalkDir(path.Join(root, dir), check); err != nil {
 			t.Fatal(err)
 		}

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/mapgossip/mapgossip/mapwatch/bpfmap"
+	"github.com/mapgossip/mapgossip/internal/bpf/bpfmap"
 )
 
 // The reader sends a Batch when it reaches batchChanges or batchDataBytes.

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/mapgossip/mapgossip/mapwatch/bpfmap"
+	"github.com/mapgossip/mapgossip/internal/bpf/bpfmap"
 )
 
 func TestBatchBuilder(t *testing.T) {

@@ -18,8 +18,8 @@ import (
 	"github.com/cilium/ebpf/link"
 	"golang.org/x/sys/unix"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/bpfmap"
 	"github.com/mapgossip/mapgossip/internal/sys/parsecache"
-	"github.com/mapgossip/mapgossip/mapwatch/bpfmap"
 	"github.com/mapgossip/mapgossip/test/need"
 	_ "github.com/mapgossip/mapgossip/test/raceproc"
 )

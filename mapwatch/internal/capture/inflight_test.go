@@ -8,7 +8,7 @@ import (
 
 	"github.com/cilium/ebpf/link"
 
-	"github.com/mapgossip/mapgossip/mapwatch/bpfmap"
+	"github.com/mapgossip/mapgossip/internal/bpf/bpfmap"
 )
 
 // TestInFlightLeavesOutBatches: a thread can change its CPU during a system call

@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/mapgossip/mapgossip/mapwatch/bpfmap"
+	"github.com/mapgossip/mapgossip/internal/bpf/bpfmap"
 )
 
 // TestPinnedFormat: an agent finds what one of the last release has pinned, as long as both have the

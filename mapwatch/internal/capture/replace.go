@@ -3,7 +3,7 @@ package capture
 import (
 	"fmt"
 
-	"github.com/mapgossip/mapgossip/mapwatch/bpfmap"
+	"github.com/mapgossip/mapgossip/internal/bpf/bpfmap"
 )
 
 // CheckReplace returns an error if a map of this shape cannot replace the

@@ -8,7 +8,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/mapgossip/mapgossip/mapwatch/bpfmap"
+	"github.com/mapgossip/mapgossip/internal/bpf/bpfmap"
 )
 
 const (

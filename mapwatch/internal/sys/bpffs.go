@@ -11,8 +11,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/bpfmap"
 	"github.com/mapgossip/mapgossip/internal/sys/selinux"
-	"github.com/mapgossip/mapgossip/mapwatch/bpfmap"
 )
 
 // OnBPFFS reports whether path is on a BPF file system.

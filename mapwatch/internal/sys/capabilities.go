@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/mapgossip/mapgossip/mapwatch/bpfmap"
+	"github.com/mapgossip/mapgossip/internal/bpf/bpfmap"
 )
 
 // ErrUserNamespace explains EPERM in a user namespace.

@@ -1,6 +1,6 @@
 package sys
 
-import "github.com/mapgossip/mapgossip/mapwatch/bpfmap"
+import "github.com/mapgossip/mapgossip/internal/bpf/bpfmap"
 
 // Refusal is an error that says why this host cannot run our programs. It keeps the cause and the
 // remedy apart, so that a status can show the cause alone.

@@ -8,8 +8,8 @@ import (
 
 	"github.com/cilium/ebpf"
 
+	"github.com/mapgossip/mapgossip/internal/bpf/bpfmap"
 	"github.com/mapgossip/mapgossip/internal/sys/selinux"
-	"github.com/mapgossip/mapgossip/mapwatch/bpfmap"
 )
 
 // ExplainSELinux explains an error of bpf(2) that SELinux caused, and returns nil for any other.

@@ -27,7 +27,7 @@ import (
 var programs = []string{"busybox"}
 
 // sources are the folders whose files mapwatch's tests read. They run in the first one, as by go test.
-var sources = []string{"mapwatch", "test/cmd/gateway"}
+var sources = []string{"mapwatch", "internal/bpf/code/testdata", "test/cmd/gateway"}
 
 const (
 	// After waysLimit, command ways is stopped because something hangs. It

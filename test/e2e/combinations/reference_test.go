@@ -33,7 +33,7 @@ func constants(t *testing.T, file, pattern string) (values []string) {
 }
 
 func TestEachMapTypeHasCells(t *testing.T) {
-	for _, name := range constants(t, "mapwatch/bpfmap/shape.go", `Type\w+`) {
+	for _, name := range constants(t, "internal/bpf/bpfmap/shape.go", `Type\w+`) {
 		if !slices.ContainsFunc(shapes(), func(s shape) bool { return s.mapType == name }) {
 			t.Errorf("the map type %s has no cells: add it to shapes", name)
 		}

@@ -1,9 +1,6 @@
 // Package wire turns the messages between members into bytes and back. It knows entries
 // (package crdt), and neither members nor sockets.
 //
-// Programs outside this module can rely only on what docs/embedding.md offers. Everything else
-// here may change with any release.
-//
 // A message travels in a frame: a header with a checksum, and a body in msgpack. Each message
 // is a type with an Encode method; Open and Decoder.Decode are the way back. The entries of
 // one map travel in a Batch, column by column.

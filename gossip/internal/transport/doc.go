@@ -1,9 +1,6 @@
 // Package transport owns the port of a member: one for TCP and one for UDP. It gives
 // memberlist packets and streams, and knows nothing of members or entries.
 //
-// Programs outside this module can rely only on what docs/embedding.md offers. Everything else
-// here may change with any release.
-//
 // It also finds out at which address of this host others reach the port: address.go decides,
 // host_linux.go asks the kernel. Listen and Suspend let the port follow the address of an interface.
 //

@@ -9,7 +9,7 @@ import (
 
 // FuzzRead reads programs that no kernel would load. None may stop the agent.
 func FuzzRead(f *testing.F) {
-	spec, err := ebpf.LoadCollectionSpec("../../test/cmd/gateway/gateway_bpfel.o")
+	spec, err := ebpf.LoadCollectionSpec("../../../test/cmd/gateway/gateway_bpfel.o")
 	if err != nil {
 		f.Fatal(err)
 	}

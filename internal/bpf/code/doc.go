@@ -1,9 +1,6 @@
 // Package code finds out what programs do with the elements of their maps, from their instructions:
 // where they store the clock, the index of an interface or what another map has, and what they count.
 //
-// Programs outside this module can rely only on what docs/embedding.md offers. Everything else
-// here may change with any release.
-//
 // A [Reader] follows each path through a program, and notes for each byte of a register or stack
 // where it comes from (origin.go). These flows of all programs are one graph (flow.go), from which
 // counters (counter.go) and moments (moment.go) follow, whatever form the code has. Beside that, the

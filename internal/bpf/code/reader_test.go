@@ -278,7 +278,7 @@ func TestIsBlinded(t *testing.T) {
 // TestReadGateway reads a program as the compiler wrote it. TestUses in package mapwatch reads what the
 // kernel has made of it, and wants the same.
 func TestReadGateway(t *testing.T) {
-	spec, err := ebpf.LoadCollectionSpec("../../test/cmd/gateway/gateway_bpfel.o")
+	spec, err := ebpf.LoadCollectionSpec("../../../test/cmd/gateway/gateway_bpfel.o")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,9 +1,6 @@
 // Package layout converts keys and values to readable text and back, by the
 // types in a map's BTF. It is pure: no kernel, no file.
 //
-// Programs outside this module can rely only on what docs/embedding.md offers. Everything else
-// here may change with any release.
-//
 // The text is one line: {saddr: 10.0.0.1, dport: 443, flags: [SYN, 0], name:
 // "eth0"}. Format writes it. Parse reads it, and also what people type: without
 // braces, or with = instead of the colon. AppendJSON and ParseJSON are the same

@@ -4,7 +4,4 @@
 //
 // Package mapwatch has an alias for each type, constant and error. It also declares Kernel, Host, Map
 // and Watch, to which the comments here refer.
-//
-// Programs outside this module can rely only on what docs/embedding.md offers. Everything else
-// here may change with any release.
 package bpfmap
