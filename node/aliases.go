@@ -87,21 +87,12 @@ type (
 	// Member is one member of the cluster as this one sees it.
 	// See [github.com/mapgossip/mapgossip/node/status.Member].
 	Member = status.Member
-	// OtherLayout is a member's layout of a map, where that differs from this member's.
-	// See [github.com/mapgossip/mapgossip/node/status.OtherLayout].
-	OtherLayout = status.OtherLayout
 	// Room says what the kernel map of one member can hold.
 	// See [github.com/mapgossip/mapgossip/node/status.Room].
 	Room = status.Room
 	// Missing counts the entries that a kernel map of one member should hold and does not.
 	// See [github.com/mapgossip/mapgossip/node/status.Missing].
 	Missing = status.Missing
-	// Unbacked is a map that a member uses, and that no other member could take over.
-	// See [github.com/mapgossip/mapgossip/node/status.Unbacked].
-	Unbacked = status.Unbacked
-	// Way is what is wrong between this member and another one.
-	// See [github.com/mapgossip/mapgossip/node/status.Way].
-	Way = status.Way
 	// MapStatus is the state of one map on this member.
 	// See [github.com/mapgossip/mapgossip/node/status.MapStatus].
 	MapStatus = status.MapStatus
@@ -172,29 +163,4 @@ type (
 const (
 	OriginLocal  = status.OriginLocal
 	OriginRemote = status.OriginRemote
-)
-
-// The kinds of an Obstacle. Package status documents them.
-const (
-	ObstacleMap       = status.ObstacleMap
-	ObstacleProgram   = status.ObstacleProgram
-	ObstacleDirection = status.ObstacleDirection
-	ObstacleFrozen    = status.ObstacleFrozen
-	ObstacleStandby   = status.ObstacleStandby
-	ObstacleInterface = status.ObstacleInterface
-	ObstacleRow       = status.ObstacleRow
-	ObstacleRoom      = status.ObstacleRoom
-	ObstacleRefused   = status.ObstacleRefused
-	ObstacleRemoved   = status.ObstacleRemoved
-	ObstacleLate      = status.ObstacleLate
-	ObstacleTime      = status.ObstacleTime
-	ObstacleHeldBack  = status.ObstacleHeldBack
-	ObstacleFields    = status.ObstacleFields
-	ObstacleFree      = status.ObstacleFree
-	ObstacleBehind    = status.ObstacleBehind
-	ObstacleKeeps     = status.ObstacleKeeps
-	ObstacleTimer     = status.ObstacleTimer
-	ObstacleUnshared  = status.ObstacleUnshared
-	ObstacleExpire    = status.ObstacleExpire
-	ObstacleOther     = status.ObstacleOther
 )

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/node/status"
 	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 	"github.com/mapgossip/mapgossip/test/simnet"
@@ -79,7 +80,7 @@ func TestHandoverIsNoSplitBrain(t *testing.T) {
 					if m.Role == node.RoleActive {
 						active++
 					}
-					if slices.Contains(m.Unbacked, node.Unbacked{Map: "flows", Why: "active"}) {
+					if slices.Contains(m.Unbacked, status.Unbacked{Map: "flows", Why: "active"}) {
 						t.Errorf("%s says that %s %q", l.Config.Node, m.Node, m.WhyNot)
 					}
 				}

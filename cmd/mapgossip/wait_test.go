@@ -13,6 +13,7 @@ import (
 	"github.com/mapgossip/mapgossip/api/fake"
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 func TestUnconfirmedNamesWhoMayLackTheWrite(t *testing.T) {
@@ -24,7 +25,7 @@ func TestUnconfirmedNamesWhoMayLackTheWrite(t *testing.T) {
 		{Node: "full", State: alive, Missing: []node.Missing{{Map: "bans", Waiting: 1}}},
 		{Node: "silent", State: alive, Unproven: []string{"bans"}},
 		{Node: "unloaded", State: alive, Lacks: []string{"bans"}},
-		{Node: "wider", State: alive, Lacks: []string{"bans"}, OtherLayouts: []node.OtherLayout{{Map: "bans"}}},
+		{Node: "wider", State: alive, Lacks: []string{"bans"}, OtherLayouts: []status.OtherLayout{{Map: "bans"}}},
 		{Node: "holding", State: alive, Lacks: []string{"bans"}, HeldBack: []string{"bans"}},
 		{Node: "other", State: alive, Lacks: []string{"flows"}, Unproven: []string{"flows"}},
 	}}

@@ -16,6 +16,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/node/status"
 	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 	"github.com/mapgossip/mapgossip/test/seed"
@@ -142,7 +143,7 @@ func TestNumbersWaitForTheirRow(t *testing.T) {
 		if s := b.MapStatus(t); s.PendingApply != 1 || !strings.Contains(s.Error, "table "+serversPin+" has no row") {
 			t.Errorf("%d entries wait: %s", s.PendingApply, s.Error)
 		}
-		if r := b.RehearseOne(t, "n0"); r.GoOn != 4 || len(r.Obstacles) != 1 || r.Obstacles[0].Kind != node.ObstacleRow || !strings.Contains(r.Obstacles[0].Text, missing) {
+		if r := b.RehearseOne(t, "n0"); r.GoOn != 4 || len(r.Obstacles) != 1 || r.Obstacles[0].Kind != status.ObstacleRow || !strings.Contains(r.Obstacles[0].Text, missing) {
 			t.Errorf("%+v", r)
 		}
 		b.assign(102, 103, 101, 0, 0, 104)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/node/status"
 	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 	testseed "github.com/mapgossip/mapgossip/test/seed"
@@ -156,7 +157,7 @@ func TestRehearseFullCache(t *testing.T) {
 		nodetest.Pass(2 * time.Second)
 		for _, l := range []*nodetest.Host{b, standby} {
 			r := l.RehearseOne(t, "n0")
-			if r.Total != nodetest.LRUEntries || slices.ContainsFunc(r.Obstacles, func(o node.Obstacle) bool { return o.Kind == node.ObstacleRoom }) {
+			if r.Total != nodetest.LRUEntries || slices.ContainsFunc(r.Obstacles, func(o node.Obstacle) bool { return o.Kind == status.ObstacleRoom }) {
 				t.Errorf("%s: %+v", l.Config.Node, r)
 			}
 		}
