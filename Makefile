@@ -220,7 +220,7 @@ test-bench: # each benchmark once, and a small table of figures
 # Pinned, so that a new check breaks nothing by itself.
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
 # TestLintHasEveryTag keeps this list complete.
-TAGS := cluster,e2e,guest,host,lab,page,realtime,reproducible
+TAGS := cluster,e2e,guest,host,lab,realtime,reproducible
 MODULES = $(dir $(shell git ls-files go.mod '*/go.mod'))
 
 lint:
@@ -232,6 +232,7 @@ lint:
 	GOOS=darwin $(GO) build ./gossip/internal/transport
 	GOARCH=arm64 $(GO) build ./test/lab
 	$(GO) run $(STATICCHECK) -tags $(TAGS) ./...
+	$(GO) run -C test/page $(STATICCHECK) ./...
 	@$(INSTALL) shellcheck
 	shellcheck -S warning .ci/run .ci/stages $$(git ls-files '*.sh')
 	$(GO) test -C deploy/release .
@@ -240,6 +241,7 @@ tidy: # go.mod names what is used, no more
 	$(GO) mod tidy -diff
 	$(GO) mod tidy -C deploy/release -diff
 	$(GO) mod tidy -C test/openapi -diff
+	$(GO) mod tidy -C test/page -diff
 
 generate: ## make the BPF objects and their Go loaders again, from bpf/, with the clang of Debian 12
 	compiler=$$($(GO) run ./test/cmd/compiler); PATH=$$compiler:$$PATH BPF2GO_CC=clang-14 BPF2GO_STRIP=llvm-strip-14 \

@@ -120,7 +120,7 @@ soak-fresh-%:
 
 soak-page: # the page at / in a headless Chromium; MAPGOSSIP_SCREENSHOTS=DIR keeps what it shows
 	@$(INSTALL) chromium
-	$(GOTEST) -tags page -run '^TestPage' ./api
+	cd test/page && $(GOTEST) .
 
 soak-release: # a release is the same, byte for byte, from another place, cache and time zone, and without network; its program for arm64 has hooks there
 	$(GOTEST) -tags reproducible -run '^(TestReproducible|TestArm64Release)$$' ./test/deploy

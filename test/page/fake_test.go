@@ -1,6 +1,4 @@
-//go:build page
-
-package api
+package page
 
 import (
 	"encoding/json"

@@ -1,20 +1,17 @@
-//go:build page
-
-package api
+package page
 
 import (
 	"context"
 	"encoding/binary"
 	"log/slog"
-	"net/http"
 	"testing"
 	"time"
 
 	"github.com/chromedp/chromedp"
 
+	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/api/fake"
 	"github.com/mapgossip/mapgossip/internal/bpf/layout"
-	"github.com/mapgossip/mapgossip/internal/operator/access"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	kernel "github.com/mapgossip/mapgossip/mapwatch/fake"
 	"github.com/mapgossip/mapgossip/node"
@@ -57,7 +54,7 @@ func flowsNode(t *testing.T, entries int) *node.Node {
 func TestPageOfMillionEntries(t *testing.T) {
 	a := wellFake()
 	a.status.Maps[0].Entries, a.status.Maps[0].MaxEntries = 1_000_000, 2_000_000
-	a.maps = newMux(flowsNode(t, 1_000_000), nil)
+	a.maps = handlerOf(flowsNode(t, 1_000_000), fake.Now)
 	origin, _ := serveFake(t, a, "127.0.0.1:0")
 	browser := chromium(t)
 	p := openTab(t, browser, screens()[0], origin)
@@ -115,13 +112,12 @@ func TestPageOfMillionEntries(t *testing.T) {
 func TestPageForOperators(t *testing.T) {
 	const remedy = "start the agent with --operator 47110"
 	a := wellFake()
-	s := NewServer(fake.Node{State: a.status}, nil, func() {}, Config{Operators: []string{"47110"}}, fake.Now, slog.New(slog.DiscardHandler))
-	s.callerOf = func(*http.Request) access.Caller { return access.Caller{UID: strangerUID, Known: true} }
-	a.maps = s.Handler
+	s := api.NewServer(fake.Node{State: a.status}, nil, func() {}, api.Config{Operators: []string{"47110"}}, fake.Now, slog.New(slog.DiscardHandler))
+	a.maps = calledBy(strangerUID, s).Handler
 	origin, _ := serveFake(t, a, "127.0.0.1:0")
 	p := openTab(t, chromium(t), screens()[0], origin+"/#map=flows")
 	p.says("#entries", fake.Entry().ValueText)
-	s.SetConfig(Config{})
+	s.SetConfig(api.Config{})
 	p.do(chromedp.Click(chromedp.CSS("#search")))
 	p.says("#found", "Only operators may see keys and values: ")
 	p.says("#found", remedy)
@@ -143,7 +139,7 @@ func (unfilledNode) Unfilled(context.Context, string) (string, error) { return "
 
 func TestPageOfUnfilledMap(t *testing.T) {
 	a := wellFake()
-	a.maps = newMux(unfilledNode{flowsNode(t, 3)}, nil)
+	a.maps = handlerOf(unfilledNode{flowsNode(t, 3)}, fake.Now)
 	origin, _ := serveFake(t, a, "127.0.0.1:0")
 	p := openTab(t, chromium(t), screens()[0], origin)
 	p.follow("#maps a", "flows")

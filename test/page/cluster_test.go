@@ -1,6 +1,4 @@
-//go:build page
-
-package api
+package page
 
 import (
 	"context"
@@ -89,7 +87,7 @@ func newPageCluster(t *testing.T, key string, shapes ...mapwatch.Shape) *pageClu
 		n, stop := runNode(t, c.network, i+1, host, m)
 		c.stops = append(c.stops, stop)
 		if i == 0 {
-			c.handler = calledByRoot(NewServer(n, nil, func() {}, Config{}, time.Now, slog.New(slog.DiscardHandler))).Handler
+			c.handler = handlerOf(n, time.Now)
 		}
 	}
 	c.origin, c.hangUp = serveHandler(t, c.handler, "127.0.0.1:0")

@@ -1,11 +1,8 @@
-//go:build page
-
-package api
+package page
 
 import (
 	"encoding/binary"
 	"fmt"
-	"log/slog"
 	"net/http"
 	"slices"
 	"strings"
@@ -13,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	kernel "github.com/mapgossip/mapgossip/mapwatch/fake"
@@ -35,12 +33,12 @@ func newHistoryAgent(t *testing.T, m node.MapConfig) *historyAgent {
 	a := &historyAgent{bans: host.AddMap(mapwatch.Shape{Target: m.Target, Type: mapwatch.TypeLPMTrie, KeyBytes: 8, ValueBytes: 1, MaxEntries: 8})}
 	dir := t.TempDir()
 	n, _ := runNode(t, simnet.New(1, simnet.Link{}), 1, host, m, func(c *node.Config) { c.StateDir = dir })
-	agent := calledByRoot(NewServer(n, nil, func() {}, Config{}, time.Now, slog.New(slog.DiscardHandler))).Handler
+	agent := handlerOf(n, time.Now)
 	a.origin, _ = serveHandler(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if strings.HasSuffix(r.URL.Path, "/history") {
 			a.reads.Add(1)
 			if a.isBusy.Load() {
-				answer(w, http.StatusServiceUnavailable, Error{"the agent is busy"})
+				answer(w, http.StatusServiceUnavailable, api.Error{Error: "the agent is busy"})
 				return
 			}
 		}

@@ -1,6 +1,4 @@
-//go:build page
-
-package api
+package page
 
 import (
 	"cmp"
@@ -26,6 +24,7 @@ import (
 	"github.com/chromedp/cdproto/runtime"
 	"github.com/chromedp/chromedp"
 
+	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/api/fake"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/node/status"
@@ -75,19 +74,17 @@ func (a *agentFake) now() time.Time {
 
 func (a *agentFake) handler() http.Handler {
 	mux := http.NewServeMux()
-	mux.Handle("/{$}", pageHandler())
-	mux.Handle("/page/", pageHandler())
+	server := handlerOf(tellingNode{agent: a}, a.now)
+	mux.Handle("/{$}", server)
+	mux.Handle("/page/", server)
+	mux.Handle("/v1/overview", server)
 	mux.HandleFunc("/v1/status", func(w http.ResponseWriter, _ *http.Request) { answer(w, http.StatusOK, a.tell()) })
-	mux.HandleFunc("/v1/overview", func(w http.ResponseWriter, r *http.Request) {
-		s := a.tell()
-		answer(w, http.StatusOK, overviewOf(s, r.URL.Query()["member"]))
-	})
 	mux.HandleFunc("/v1/convergence", func(w http.ResponseWriter, r *http.Request) {
 		a.noteAsked(r.URL.Query()["member"])
-		answer(w, http.StatusOK, Views{a.views})
+		answer(w, http.StatusOK, api.Views{Members: a.views})
 	})
 	mux.HandleFunc("/metrics", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, a.metrics()) })
-	mux.HandleFunc("/v1/maps/{map}", func(w http.ResponseWriter, _ *http.Request) { answer(w, http.StatusOK, Map{}) })
+	mux.HandleFunc("/v1/maps/{map}", func(w http.ResponseWriter, _ *http.Request) { answer(w, http.StatusOK, api.Map{}) })
 	mux.HandleFunc("/v1/maps/{map}/search", func(w http.ResponseWriter, _ *http.Request) {
 		page := a.page
 		page.Entries = append([]node.Entry{}, page.Entries...)
@@ -101,10 +98,10 @@ func (a *agentFake) handler() http.Handler {
 		}
 		held, ok := a.held[r.PathValue("map")+"/"+key]
 		if !ok {
-			answer(w, http.StatusBadRequest, Error{fmt.Sprintf("parse key %q: the fields are saddr, daddr", r.PathValue("key"))})
+			answer(w, http.StatusBadRequest, api.Error{Error: fmt.Sprintf("parse key %q: the fields are saddr, daddr", r.PathValue("key"))})
 			return
 		}
-		answer(w, http.StatusOK, Copies{strings.TrimPrefix(echoed, "0x") + hex.EncodeToString([]byte(key)), held})
+		answer(w, http.StatusOK, api.Copies{Key: strings.TrimPrefix(echoed, "0x") + hex.EncodeToString([]byte(key)), Members: held})
 	})
 	mux.HandleFunc("/v1/maps/{map}/entries/{key}/history", func(w http.ResponseWriter, _ *http.Request) {
 		answer(w, http.StatusOK, node.History{Begins: fake.Now().Add(-time.Hour), Entries: append([]node.Entry{}, a.past...)})
@@ -128,7 +125,7 @@ func (a *agentFake) handler() http.Handler {
 }
 
 // tell returns the next status. Its counters grow at varying speed.
-func (a *agentFake) tell() Status {
+func (a *agentFake) tell() api.Status {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.ticks++
@@ -175,7 +172,7 @@ func serveHandler(t *testing.T, h http.Handler, addr string) (origin string, sto
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &http.Server{Handler: h, ReadHeaderTimeout: headerTimeout}
+	s := &http.Server{Handler: h, ReadHeaderTimeout: patience}
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
