@@ -21,7 +21,7 @@ INSTALL := test/tools/install.sh
 CLUSTER_TOOLS := bpftool ip curl jq nsenter unshare
 EXAMPLE_TOOLS := clang libbpf bpftool ip tc socat nsenter unshare sysctl
 PROXY_TOOLS := nginx htpasswd openssl setsid
-TEST_TOOLS := ip nsenter keepalived systemd-analyze
+TEST_TOOLS := ip nsenter keepalived systemd-analyze cpio xz
 
 # Ends a test that hangs, with its goroutines. Tests take minutes, but a busy
 # machine needs many times that.
@@ -186,7 +186,7 @@ example: example-tools build ## a TCP connection outlives its firewall, in netwo
 	@$(ROOT) CLANG='$(CLANG)' WITHOUT=$${WITHOUT:-} examples/conntrack/run.sh bin/mapgossip
 
 debian-tools:
-	@$(INSTALL) debootstrap cpio mke2fs qemu-system-x86_64
+	@$(INSTALL) debootstrap cpio mke2fs qemu-system-x86_64 xz
 
 test-host: debian-tools ## the systemd unit and the image on an emulated Debian, with systemd and Podman (fetches some 200 MB of Debian's packages, takes some 10 minutes)
 	$(ROOT) $(GOTEST) -v -tags host -run '^TestHost' ./test/deploy

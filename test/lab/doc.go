@@ -30,7 +30,7 @@
 //
 // Linux and Go. Guests need qemu-system-x86_64 or qemu-system-aarch64 (Debian
 // packages qemu-system-x86 and qemu-system-arm), about 1 GB of memory each, and
-// once the Debian archive for the kernels (package kernels); no root and no KVM.
+// once xz and the Debian archive for the kernels (package kernels); no root and no KVM.
 // QEMU 10 is tested. See HostConfig.Parallel for a fault of it.
 // Namespaces need root, Linux 5.12 and /dev/net/tun. [Install] installs what is
 // missing on Debian, and a newer QEMU on Debian 12.

@@ -2,6 +2,7 @@ package lab
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"debug/elf"
 	"errors"
@@ -15,8 +16,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/cavaliergopher/cpio"
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
 
 	"github.com/mapgossip/mapgossip/test/lab/kernels"
 )
@@ -156,7 +157,7 @@ func writeImage(to string, files []file) error {
 // writeArchive writes a cpio archive that kernels can read, directories first.
 // If a path occurs twice, the first file counts.
 func writeArchive(to io.Writer, files []file) error {
-	w := cpio.NewWriter(to)
+	w := &cpioWriter{to: to}
 	seen := map[string]bool{"/": true}
 	var directories func(p string) error
 	directories = func(p string) error {
@@ -167,7 +168,7 @@ func writeArchive(to io.Writer, files []file) error {
 		if err := directories(path.Dir(p)); err != nil {
 			return err
 		}
-		return w.WriteHeader(&cpio.Header{Name: p[1:], Mode: cpio.TypeDir | 0o755, Links: 2})
+		return w.addEmpty(p[1:], unix.S_IFDIR|0o755)
 	}
 	for _, f := range files {
 		if seen[f.path] {
@@ -181,21 +182,16 @@ func writeArchive(to io.Writer, files []file) error {
 			return err
 		}
 	}
-	return w.Close()
+	return w.end()
 }
 
-func writeOne(w *cpio.Writer, f file) error {
-	h := &cpio.Header{Name: f.path[1:], Mode: cpio.TypeReg | 0o644, Links: 1}
+func writeOne(w *cpioWriter, f file) error {
+	name := f.path[1:]
 	if f.link != "" {
-		h.Mode, f.content = cpio.TypeSymlink|0o777, []byte(f.link)
+		return w.add(name, unix.S_IFLNK|0o777, int64(len(f.link)), strings.NewReader(f.link))
 	}
 	if f.local == "" {
-		h.Size = int64(len(f.content))
-		if err := w.WriteHeader(h); err != nil {
-			return err
-		}
-		_, err := w.Write(f.content)
-		return err
+		return w.add(name, unix.S_IFREG|0o644, int64(len(f.content)), bytes.NewReader(f.content))
 	}
 	in, err := os.Open(f.local)
 	if err != nil {
@@ -206,12 +202,7 @@ func writeOne(w *cpio.Writer, f file) error {
 	if err != nil {
 		return err
 	}
-	h.Mode, h.Size = cpio.TypeReg|cpio.FileMode(st.Mode().Perm()), st.Size()
-	if err := w.WriteHeader(h); err != nil {
-		return err
-	}
-	_, err = io.Copy(w, in)
-	return err
+	return w.add(name, unix.S_IFREG|uint32(st.Mode().Perm()), st.Size(), in)
 }
 
 // programFiles returns a program of this machine and all files that it needs to

@@ -4,14 +4,20 @@ import (
 	"bytes"
 	"errors"
 	"io"
+	"io/fs"
 	"os"
+	"os/exec"
 	"path/filepath"
+	"slices"
+	"strings"
 	"testing"
 
-	"github.com/cavaliergopher/cpio"
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
+// TestWriteArchive: the program cpio unpacks each file, with its mode and after its directories.
 func TestWriteArchive(t *testing.T) {
+	need.Programs(t, "cpio")
 	local := filepath.Join(t.TempDir(), "program")
 	if err := os.WriteFile(local, []byte("\x7fELF"), 0o751); err != nil {
 		t.Fatal(err)
@@ -29,36 +35,53 @@ func TestWriteArchive(t *testing.T) {
 	}
 	type entry struct {
 		name string
-		mode cpio.FileMode
+		mode fs.FileMode
 		body string
 	}
 	want := []entry{
-		{"init", cpio.TypeReg | 0o751, "\x7fELF"},
-		{"etc", cpio.TypeDir | 0o755, ""},
-		{"etc/hosts", cpio.TypeReg | 0o644, ""},
-		{"lab", cpio.TypeDir | 0o755, ""},
-		{"lab/deep", cpio.TypeDir | 0o755, ""},
-		{"lab/deep/er", cpio.TypeReg | 0o644, "text"},
-		{"bin", cpio.TypeDir | 0o755, ""},
-		{"bin/sh", cpio.TypeSymlink | 0o777, "/bin/busybox"},
+		{"init", 0o751, "\x7fELF"},
+		{"etc", fs.ModeDir | 0o755, ""},
+		{"etc/hosts", 0o644, ""},
+		{"lab", fs.ModeDir | 0o755, ""},
+		{"lab/deep", fs.ModeDir | 0o755, ""},
+		{"lab/deep/er", 0o644, "text"},
+		{"bin", fs.ModeDir | 0o755, ""},
+		{"bin/sh", fs.ModeSymlink | 0o777, "/bin/busybox"},
 	}
-	r := cpio.NewReader(&b)
-	for _, w := range want {
-		h, err := r.Next()
+	unpack := exec.Command("cpio", "--extract", "--verbose", "--quiet", "--format=newc")
+	unpack.Dir, unpack.Stdin = t.TempDir(), &b
+	names, err := unpack.CombinedOutput()
+	if err != nil {
+		t.Fatalf("cpio: %v\n%s", err, names)
+	}
+	var got []entry
+	for name := range strings.FieldsSeq(string(names)) {
+		at := filepath.Join(unpack.Dir, name)
+		info, err := os.Lstat(at)
+		if err != nil {
+			t.Fatalf("%v; cpio says:\n%s", err, names)
+		}
+		body, err := bodyOf(at, info.Mode())
 		if err != nil {
 			t.Fatal(err)
 		}
-		body, err := io.ReadAll(r)
-		if h.Linkname != "" { // the reader has taken it
-			body = []byte(h.Linkname)
-		}
-		if err != nil || h.Name != w.name || h.Mode != w.mode || string(body) != w.body {
-			t.Errorf("got %s %o %q, want %+v: %v", h.Name, h.Mode, body, w, err)
-		}
+		got = append(got, entry{name, info.Mode(), body})
 	}
-	if h, err := r.Next(); !errors.Is(err, io.EOF) {
-		t.Errorf("more than that: %v, %v", h, err)
+	if !slices.Equal(got, want) {
+		t.Errorf("got %+v, want %+v", got, want)
 	}
+}
+
+// bodyOf returns the content of a file, the target of a link, or nothing for a directory.
+func bodyOf(path string, mode fs.FileMode) (string, error) {
+	switch mode.Type() {
+	case fs.ModeDir:
+		return "", nil
+	case fs.ModeSymlink:
+		return os.Readlink(path)
+	}
+	content, err := os.ReadFile(path)
+	return string(content), err
 }
 
 func TestWriteArchiveMissingFile(t *testing.T) {

@@ -26,11 +26,11 @@ func Emulator(arch string) string {
 	return e.program
 }
 
-// Install installs those of the programs that this machine lacks, and the emulator
+// Install installs those of the programs that this machine lacks, and the emulator and xz
 // unless the hosts are native. It first prints to w what it installs.
 func Install(ctx context.Context, w io.Writer, programs ...string) error {
 	if mode, _ := choose(Config{Mode: Mode(os.Getenv(modeVariable)), Progress: io.Discard}); mode != Native {
-		programs = append([]string{Emulator(runtime.GOARCH)}, programs...)
+		programs = append([]string{Emulator(runtime.GOARCH), "xz"}, programs...)
 	}
 	release, _ := os.ReadFile("/etc/os-release")
 	if os.Geteuid() == 0 && bytes.Contains(release, []byte("VERSION_CODENAME=bookworm\n")) {

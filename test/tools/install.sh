@@ -42,6 +42,7 @@ systemd-analyze      --version  systemd                     systemd
 tc                   -V         iproute2                    iproute-tc
 unshare              --version  util-linux                  util-linux
 xdp-filter           -          xdp-tools                   xdp-tools
+xz                   --version  xz-utils                    xz
 '
 
 # A system can have the other family's package manager as a mere tool, so its own comes first.

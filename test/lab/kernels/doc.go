@@ -6,7 +6,7 @@
 // It installs nothing and does not change the machine's apt configuration. apt
 // runs with its own lists and cache, so that it can take a kernel from another
 // release than the machine's. It uses the machine's proxy and mirror, and
-// verifies the signatures. It needs apt-get, dpkg and Debian's archive keys
+// verifies the signatures. It needs apt-get, dpkg, xz and Debian's archive keys
 // (package debian-archive-keyring), but not root.
 //
 // HAZARD: a cached kernel is never updated, and "5.10", "6.12" and [Newest]

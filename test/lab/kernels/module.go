@@ -7,10 +7,9 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
-
-	"github.com/ulikunitz/xz"
 )
 
 // Without required, a guest has no control channel. Tests of networks use
@@ -103,24 +102,17 @@ func (t *moduleTree) take(name string) error {
 }
 
 func readModule(path string) ([]byte, error) {
-	f, err := os.Open(path)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	var b bytes.Buffer
 	if filepath.Ext(path) != ".xz" {
-		_, err = b.ReadFrom(f)
-		return b.Bytes(), err
+		return os.ReadFile(path)
 	}
-	r, err := xz.NewReader(f)
+	var complaint strings.Builder
+	xz := exec.Command("xz", "--decompress", "--stdout", path)
+	xz.Stderr = &complaint
+	content, err := xz.Output()
 	if err != nil {
-		return nil, fmt.Errorf("unpack %s: %w", path, err)
+		return nil, fmt.Errorf("unpack %s with xz (package xz-utils): %w\n%s", path, err, &complaint)
 	}
-	if _, err := b.ReadFrom(r); err != nil {
-		return nil, fmt.Errorf("unpack %s: %w", path, err)
-	}
-	return b.Bytes(), nil
+	return content, nil
 }
 
 // moduleDepends reads the dependencies from a module's own section .modinfo, as

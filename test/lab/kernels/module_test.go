@@ -6,11 +6,12 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"testing"
 
-	"github.com/ulikunitz/xz"
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 // module returns the smallest file that moduleDepends can read: an ELF header,
@@ -52,14 +53,14 @@ func writeTree(t *testing.T, builtin string, modules map[string]string) string {
 	for name, depends := range modules {
 		content := module(depends)
 		if filepath.Ext(name) == ".xz" {
-			var b bytes.Buffer
-			w, err := xz.NewWriter(&b)
+			need.Programs(t, "xz")
+			xz := exec.Command("xz")
+			xz.Stdin = bytes.NewReader(content)
+			packed, err := xz.Output()
 			if err != nil {
 				t.Fatal(err)
 			}
-			w.Write(content)
-			w.Close()
-			content = b.Bytes()
+			content = packed
 		}
 		path := filepath.Join(tree, "kernel", "some", "where", name)
 		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
