@@ -12,7 +12,8 @@
 // values (one wins, the other is gone), order writes of different keys, or
 // offer transactions.
 //
-// Start reading at [Entry.Compare], which picks the winner, and [Store.Merge].
+// Start reading at [Entry.Compare], which picks the winner, and [Store.Merge]. The table in
+// meaning.go says what else a version tells. No other package interprets Timestamp.Logical.
 //
 // # Entries, clocks and digests
 //

@@ -108,8 +108,8 @@ func (p *Progress) Begin(now int64) { p.origin = wholeSeconds(now) }
 // HAZARD: a member starts twice without state within that second, and a member that stays away until it is forgotten has
 // entries of the first run only. These entries then count as deleted.
 func (p *Progress) outbid(was, next Timestamp) {
-	if next == was.Next() && p.origin <= was.wall() {
-		p.origin = min(p.origin, next.wall())
+	if next == was.Next() && p.origin <= was.MadeAt() {
+		p.origin = min(p.origin, next.MadeAt())
 	}
 }
 
@@ -144,7 +144,7 @@ func (p *Progress) covers(v Version) bool {
 	if !p.below(v.Time.Wall) {
 		return false
 	}
-	wall := v.Time.wall()
+	wall := v.Time.MadeAt()
 	return p.origin <= wall && wall <= p.floor && wall <= p.Has(v.Member)
 }
 

@@ -22,45 +22,6 @@ type Timestamp struct {
 	Logical uint32 `json:"Logical"` // order within Wall
 }
 
-// Found returns the Timestamp for the content of a map whose first agent
-// started at start, in nanoseconds since the Unix epoch. An earlier start gives
-// a newer Timestamp, so a member that joins later loses. The resolution is one
-// second, up to the year 2106.
-func Found(start int64) Timestamp {
-	seconds := min(max(start/1e9, 0), math.MaxUint32-1)
-	return Timestamp{Logical: math.MaxUint32 - uint32(seconds)}
-}
-
-// FoundAt returns the start that was passed to Found, and whether t is such a
-// Timestamp.
-func (t Timestamp) FoundAt() (start int64, found bool) {
-	return int64(math.MaxUint32-t.Logical) * 1e9, t.Wall == 0
-}
-
-// undoLogical marks the versions of an undo, so that no member takes it for another mass change.
-const undoLogical = 1 << 23
-
-// AsUndo returns the earliest Timestamp from t on for which IsUndo is true.
-func (t Timestamp) AsUndo() Timestamp {
-	if t.Logical > undoLogical {
-		t.Wall++
-	}
-	t.Logical = undoLogical
-	return t
-}
-
-// IsUndo reports whether t stems from AsUndo. A clock that has stalled for millions of events
-// also yields one such Timestamp.
-func (t Timestamp) IsUndo() bool { return t.Wall != 0 && t.Logical == undoLogical }
-
-// wall returns Wall, or the start that was passed to Found.
-func (t Timestamp) wall() int64 {
-	if start, found := t.FoundAt(); found {
-		return start
-	}
-	return t.Wall
-}
-
 // Compare returns -1 if t is older than u, 1 if it is newer, and 0 if they are
 // equal.
 func (t Timestamp) Compare(u Timestamp) int {

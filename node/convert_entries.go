@@ -232,7 +232,7 @@ func (c *conversion) carryEntry(r *rewriting, slot crdt.Slot, proves bool) (err 
 	}
 	// Only the writer's host knows what a copied time or index meant, so its translation wins over
 	// those of the other hosts, and over nothing else.
-	if translated && e.Version.Member == c.self && reconcile.ShowsUse(e.Version) {
+	if translated && e.Version.Member == c.self && !e.Version.Time.IsPreexisting() {
 		e.Version.Time = e.Version.Time.Next()
 	}
 	var s reconcile.Standing
@@ -255,7 +255,7 @@ func (c *conversion) carryEntry(r *rewriting, slot crdt.Slot, proves bool) (err 
 
 // takes reports whether an entry may go into the new store. A drop only frees space in the store of
 // an LRU map, and would delete the key on each host that has another type of map.
-func (c *conversion) takes(e crdt.Entry) bool { return c.to.shape().Evicts() || !reconcile.Dropped(e) }
+func (c *conversion) takes(e crdt.Entry) bool { return c.to.shape().Evicts() || !e.IsDrop() }
 
 // carryProgress gives the new store the Progress of the old one. In two cases that would take keys of
 // other members for deleted, so the store begins its own, as a new host does: if the old store has

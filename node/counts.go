@@ -365,7 +365,7 @@ func (x *countsFeature) end(c *counts, r reconcile.Ready) {
 		case t == nil || pending:
 		case !how.Evicts:
 			t.Forget(e.Key)
-		case !reconcile.Dropped(e): // A new element may have got the sum already, and then needs its note.
+		case !e.IsDrop(): // A new element may have got the sum already, and then needs its note.
 			c.sums.Touch(e.Key)
 		}
 	}

@@ -197,7 +197,7 @@ func (r *mapReader) Idle(e crdt.Entry) (idle time.Duration, known bool) {
 	// With the option refresh, use of an element renews its version, even if packets change only a
 	// counter. The version's time then counts as the last use, unless it belongs to a pre-existing
 	// element.
-	if written := time.Unix(0, e.Version.Time.Wall); r.b.Refresh > 0 && reconcile.ShowsUse(e.Version) && written.After(last) {
+	if written := time.Unix(0, e.Version.Time.Wall); r.b.Refresh > 0 && !e.Version.Time.IsPreexisting() && written.After(last) {
 		last = written
 	}
 	return r.now.Sub(last), !last.IsZero() && !hasDeadline

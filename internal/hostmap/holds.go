@@ -69,7 +69,7 @@ func (h *Holder) Begin() {
 // unknown, so any element with the key counts as the replicated one.
 func (h *Holder) holdEnded(slot crdt.Slot, e crdt.Entry) {
 	own, _ := h.subset.hold(e.Key)
-	if value, err := h.To.Lookup(e.Key); err != nil || !reconcile.Dropped(e) && !h.From.State.IsCopy(slot, value) {
+	if value, err := h.To.Lookup(e.Key); err != nil || !e.IsDrop() && !h.From.State.IsCopy(slot, value) {
 		h.subset.release(own)
 		return
 	}

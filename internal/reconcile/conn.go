@@ -164,9 +164,9 @@ func (cs *Conns) programWrote(slot crdt.Slot, c Content, at int64) {
 // a restart. So the tombstone is only just newer than the entry, and each later use wins over it.
 func (s *Stamps) ofBackdatedDelete(after crdt.Timestamp) (crdt.Version, bool) {
 	switch ended := (crdt.Version{Time: after}); {
-	case s.options.Deletes == FateOwn && isPreexisting(ended):
+	case s.options.Deletes == FateOwn && ended.Time.IsPreexisting():
 		return s.afterPreexisting(ended), true
-	case s.options.connects() && !isPreexisting(ended):
+	case s.options.connects() && !ended.Time.IsPreexisting():
 		return crdt.Version{Time: after.Next(), Member: s.member}, true
 	}
 	return crdt.Version{}, false
@@ -276,7 +276,7 @@ func (cs *Conns) rejects(slot crdt.Slot, cur, e *crdt.Entry, from string, joinin
 	if e.Version.Member == m.member {
 		cs.Stale.compare(*cur, *e)
 	}
-	if (isPreexisting(cur.Version) || isPreexisting(e.Version)) && cs.Preexisting.contests(slot, *cur, *e, from, joining, now) {
+	if (cur.Version.Time.IsPreexisting() || e.Version.Time.IsPreexisting()) && cs.Preexisting.contests(slot, *cur, *e, from, joining, now) {
 		return true
 	}
 	if e.Deleted && cs.refuses(slot, *cur, *e, from, now) {
@@ -325,7 +325,7 @@ func (cs *Conns) received(slot crdt.Slot, e *crdt.Entry, from string, known, sam
 	if !known {
 		cs.Overrides.adding(*e)
 	}
-	if !isPreexisting(e.Version) && e.Version.Member != m.member {
+	if !e.Version.Time.IsPreexisting() && e.Version.Member != m.member {
 		m.Standby.hadActive = true
 		cs.Preexisting.othersWrite = true
 		if !same {
@@ -341,7 +341,7 @@ func (cs *Conns) received(slot crdt.Slot, e *crdt.Entry, from string, known, sam
 		// If the entry dates from after this host's boot, and the first scan did not find its
 		// element, a program has probably deleted the element. The extra second allows for the
 		// versions of pre-existing elements, whose time is rounded down.
-		deletedHere := !known && cs.Preexisting.imported && madeAt(e.Version) > cs.booted-int64(time.Second)
+		deletedHere := !known && cs.Preexisting.imported && e.Version.Time.MadeAt() > cs.booted-int64(time.Second)
 		cs.ImpliedExpiry.received(slot, deletedHere, m.Standby.IsRelease(*e, from), now)
 	}
 }
@@ -351,7 +351,7 @@ func (cs *Conns) receivedPlain(e *crdt.Entry, known bool) {
 	if !known && cs.Preexisting.imported {
 		cs.Overrides.adding(*e)
 	}
-	if !isPreexisting(e.Version) {
+	if !e.Version.Time.IsPreexisting() {
 		cs.m.Standby.hadActive = true
 		cs.Preexisting.othersWrite = true
 	}
@@ -361,7 +361,7 @@ func (cs *Conns) receivedPlain(e *crdt.Entry, known bool) {
 // of another member. It may if its kernel map had the element before the agent ran. This method is
 // needed even in a map without options.
 func (cs *Conns) mayContest(slot crdt.Slot, cur *crdt.Entry) bool {
-	return isPreexisting(cur.Version) && cs.Preexisting.defends(slot, *cur)
+	return cur.Version.Time.IsPreexisting() && cs.Preexisting.defends(slot, *cur)
 }
 
 // isExpiry reports whether a tombstone that the store has accepted counts as an expiry in the
@@ -479,7 +479,7 @@ func (cs *Conns) mayBeTaken(slot crdt.Slot) bool {
 		return false
 	}
 	v := m.Store.VersionAt(slot)
-	return v.Member == m.member || isPreexisting(v)
+	return v.Member == m.member || v.Time.IsPreexisting()
 }
 
 // deletesFirst reports whether deletes precede updates in a batch of writes. They do in a map of
@@ -575,7 +575,7 @@ func (cs *Conns) restored(slot crdt.Slot, e *crdt.Entry, ours, outlived bool) {
 	if !e.Deleted && ours {
 		cs.Stale.resumed = true
 	}
-	m.keys.setAlsoPreexisting(slot, !e.Deleted && outlived && isPreexisting(e.Version))
+	m.keys.setAlsoPreexisting(slot, !e.Deleted && outlived && e.Version.Time.IsPreexisting())
 }
 
 // postponesRestoredDelete handles an element that the first scan has read, and for whose key the
@@ -585,7 +585,7 @@ func (cs *Conns) restored(slot crdt.Slot, e *crdt.Entry, ours, outlived bool) {
 func (cs *Conns) postponesRestoredDelete(slot crdt.Slot, kernel Content, now int64) bool {
 	m := cs.m
 	e, _ := m.Store.At(slot)
-	if !e.Deleted || Dropped(e) || !m.options.endsByOthers() {
+	if !e.Deleted || e.IsDrop() || !m.options.endsByOthers() {
 		return false
 	}
 	older := kernel.Clone()

@@ -125,8 +125,8 @@ func (s *Activity) Orphans(now int64) bool {
 // packets change the map's elements.
 func (s *Activity) note(slot crdt.Slot, cur, e crdt.Entry, now int64) {
 	was, is := contentOf(cur), contentOf(e)
-	isUpdate := was.Present && is.Present && e.Version.Time.Wall != 0
-	onlyRenewed := isUpdate && was.Equal(is) && e.Version.Time.Logical > 0
+	isUpdate := was.Present && is.Present && !e.Version.Time.IsFound()
+	onlyRenewed := isUpdate && was.Equal(is) && !e.Version.Time.IsExact()
 	if !isUpdate || onlyRenewed {
 		// No program's update led to e. For example, e is from before the agents ran, or an agent
 		// only renewed the version.
@@ -138,10 +138,10 @@ func (s *Activity) note(slot crdt.Slot, cur, e crdt.Entry, now int64) {
 	if s.options.Expire == 0 && !s.options.adoptsTimers() {
 		return // Nothing in this map expires by age. Its neighbouring maps need only the time of the change.
 	}
-	if cur.Version.Time.Wall == 0 {
+	if cur.Version.Time.IsFound() {
 		return // cur is from before the agents ran, perhaps on another host, so its times can differ without a packet.
 	}
-	if e.Version.Time.Logical > 0 || e.Version == cur.Version {
+	if !e.Version.Time.IsExact() || e.Version == cur.Version {
 		return // An agent may have made e, to adjust the times in the value after a clock was set (Map.ClocksMoved).
 	}
 	// In a map with timers, repeated changes (see activityChanges) do not count as proof of use.

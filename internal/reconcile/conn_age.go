@@ -90,7 +90,7 @@ func (cs *Conns) age(slot crdt.Slot, kernel Content, at, wall, now int64) {
 			m.Rechecks.postpone(slot) // The use may still need a version when no packet has followed it.
 			return
 		}
-		if m.options.Expire > 0 && ageOf(e.Version, wall) >= m.options.Expire/2 && cs.endsHere(slot, e) {
+		if m.options.Expire > 0 && e.Version.Time.Age(wall) >= m.options.Expire/2 && cs.endsHere(slot, e) {
 			cs.prolong(slot, e, crdt.Timestamp{Wall: wall}, now)
 			return
 		}
@@ -109,7 +109,7 @@ func (cs *Conns) mayEndSoon(slot crdt.Slot, e crdt.Entry, wall int64) bool {
 	if m.options.Expire == 0 {
 		return cs.ImpliedExpiry.released(slot) != 0
 	}
-	return ageOf(e.Version, wall)+m.Rechecks.horizon >= m.options.Expire
+	return e.Version.Time.Age(wall)+m.Rechecks.horizon >= m.options.Expire
 }
 
 // overAt reports whether the entry e, which is no tombstone, is due to expire at the wall time wall, and returns the version for
@@ -119,7 +119,7 @@ func (cs *Conns) overAt(slot crdt.Slot, e crdt.Entry, wall, now int64) (crdt.Ver
 	if m.options.Expire == 0 {
 		return cs.ImpliedExpiry.end(slot, e, wall, now)
 	}
-	if ageOf(e.Version, wall) < m.options.Expire || m.Values.latest(e.Value) > wall || cs.Deadlines.Of != nil && cs.Deadlines.Of(e.Value) > wall {
+	if e.Version.Time.Age(wall) < m.options.Expire || m.Values.latest(e.Value) > wall || cs.Deadlines.Of != nil && cs.Deadlines.Of(e.Value) > wall {
 		return e.Version, false
 	}
 	cs.Activity.held = cs.Uses.hidden()
@@ -131,11 +131,11 @@ func (cs *Conns) overAt(slot crdt.Slot, e crdt.Entry, wall, now int64) (crdt.Ver
 // the boot clock, from when this host got the version.
 func (cs *Conns) isDue(slot crdt.Slot, e crdt.Entry, at, wall int64) bool {
 	m := cs.m
-	age := ageOf(e.Version, wall)
+	age := e.Version.Time.Age(wall)
 	if age < 0 {
 		age = time.Duration(at - m.keys.recent(slot).since)
 	}
-	return age >= m.options.Refresh || isPreexisting(e.Version) // The first use of a pre-existing element makes this host its owner.
+	return age >= m.options.Refresh || e.Version.Time.IsPreexisting() // The first use of a pre-existing element makes this host its owner.
 }
 
 // refresh gives an entry a new version because a program of this host uses the element.

@@ -314,7 +314,7 @@ func TestDeletesOfPreexisting(t *testing.T) {
 		now := agingStart + int64(time.Second)
 		m.Record(mapwatch.Change{Kind: mapwatch.Deleted, Key: number(1), Captured: now, Context: 1}, now, now)
 		m.settleAll(Content{}, now+int64(time.Second))
-		if e, known := m.Store.Get(number(1)); !known || !e.Deleted || isPreexisting(e.Version) != test.refusable || m.Counters.Undeleted > 0 {
+		if e, known := m.Store.Get(number(1)); !known || !e.Deleted || e.Version.Time.IsPreexisting() != test.refusable || m.Counters.Undeleted > 0 {
 			t.Errorf("%s: %+v, known %t, %d undone", name, e, known, m.Counters.Undeleted)
 		}
 	}

@@ -81,7 +81,7 @@ func (d *Deadlines) prove(slot crdt.Slot) {
 	}
 	if e, known := d.m.Store.At(slot); known && !e.Deleted {
 		deadline := d.Of(e.Value)
-		d.proven = deadline != math.MaxInt64 && time.Duration(deadline-madeAt(e.Version)) > time.Second
+		d.proven = deadline != math.MaxInt64 && time.Duration(deadline-e.Version.Time.MadeAt()) > time.Second
 	}
 }
 

@@ -132,7 +132,7 @@ func (d *Deadlines) endOrphans(now int64) {
 			d.wanted = true
 			continue
 		}
-		_, won, _ := m.mergeChange(crdt.Entry{Key: e.Key, Deleted: true, Version: byProxy(e.Version)}, now)
+		_, won, _ := m.mergeChange(crdt.Entry{Key: e.Key, Deleted: true, Version: e.Version.ByProxy()}, now)
 		if won {
 			ended++
 			m.Counters.Expired++

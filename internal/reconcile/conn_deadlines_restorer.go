@@ -183,7 +183,7 @@ func (p part) isTaken(kernel Content, root crdt.Version, booted int64) bool {
 	if m.Conns.Deadlines.of(e) != 0 || root.Member == m.member {
 		return false
 	}
-	if at := m.keys.last(takenAt, p.slot); at != 0 && e.Version.Member == m.member && madeAt(root) < booted+at {
+	if at := m.keys.last(takenAt, p.slot); at != 0 && e.Version.Member == m.member && root.Time.MadeAt() < booted+at {
 		return true
 	}
 	return kernel.Present && !m.Values.Same(kernel, contentOf(e)) && m.Values.fingerprint(kernel) != m.keys.prior(p.slot)

@@ -63,13 +63,13 @@ func (r *ImpliedExpiry) end(slot crdt.Slot, e crdt.Entry, wall, now int64) (v cr
 	if at := r.released(slot); at != 0 && !waits {
 		switch {
 		case r.owners.isAbsent(e.Version.Member), e.Version.Member == r.owners.member:
-			return byProxy(e.Version), r.isUnreferred(slot, at)
+			return e.Version.ByProxy(), r.isUnreferred(slot, at)
 		case r.options.Deletes == FateSpread && !r.owners.standby.now:
 			return crdt.Version{Time: e.Version.Time.Next(), Member: r.owners.member}, r.isUnreferred(slot, at)
 		}
 	}
 	if r.options.movesTimers() && r.preexisting.isOwnCopy(slot, e) {
-		return byProxy(e.Version), r.preexisting.copyTimedOut(slot, now) && r.isUnreferred(slot, 0)
+		return e.Version.ByProxy(), r.preexisting.copyTimedOut(slot, now) && r.isUnreferred(slot, 0)
 	}
 	if r.isDiscarded(slot, e, now) {
 		return r.stamps.afterPreexisting(e.Version), true
@@ -78,7 +78,7 @@ func (r *ImpliedExpiry) end(slot crdt.Slot, e crdt.Entry, wall, now int64) (v cr
 		// The delete waits for half of Options.IdleTimeout. If the dependent has a parent on
 		// another host, the parent's entry will have arrived by then.
 		due := max(at, r.keys.last(parentUsedAt, slot)) + int64(timeout/2)
-		return byProxy(e.Version), now >= due && r.isUnreferred(slot, due)
+		return e.Version.ByProxy(), now >= due && r.isUnreferred(slot, due)
 	}
 	since := r.owners.abandoned(slot, e, wall)
 	absent := time.Duration(now - since)
@@ -88,7 +88,7 @@ func (r *ImpliedExpiry) end(slot crdt.Slot, e crdt.Entry, wall, now int64) (v cr
 	if since == 0 || absent < timeout/2 || !r.isUnreferred(slot, since) {
 		return v, false
 	}
-	return byProxy(e.Version), absent >= timeout && ageOf(e.Version, wall) >= timeout
+	return e.Version.ByProxy(), absent >= timeout && e.Version.Time.Age(wall) >= timeout
 }
 
 // isDiscarded reports whether a connection that pre-existed on this standby has been missing here
@@ -98,7 +98,7 @@ func (r *ImpliedExpiry) isDiscarded(slot crdt.Slot, e crdt.Entry, now int64) boo
 	standby := r.owners.standby
 	otherHasTraffic := standby.Idle() && standby.otherActive
 	missing := otherHasTraffic && !r.mayBeStatic() && r.keys.prior(slot) == absence
-	discarded := missing && isPreexisting(e.Version) && e.Version.Member == r.owners.member
+	discarded := missing && e.Version.Time.IsPreexisting() && e.Version.Member == r.owners.member
 	if !discarded {
 		r.keys.reset(discardedAt, slot)
 		return false
@@ -231,7 +231,7 @@ func (r *ImpliedExpiry) deleting(key []byte, v crdt.Version) crdt.Version {
 	e, _ := r.store.At(slot)
 	r.timingOut(slot)
 	if r.owners.isAbsent(e.Version.Member) {
-		return byProxy(e.Version)
+		return e.Version.ByProxy()
 	}
 	return v
 }

@@ -266,7 +266,7 @@ func (cs *Conns) classifyDelete(slot crdt.Slot, cur, e crdt.Entry, now int64) (h
 // has the version of cur, or an old version that this host has missed.
 func (cs *Conns) endedByProgram(cur, e crdt.Entry, now int64) bool {
 	o := &cs.m.options
-	tooYoung := cs.booted != 0 && ageOf(e.Version, cs.booted+now) < o.Expire
+	tooYoung := cs.booted != 0 && e.Version.Time.Age(cs.booted+now) < o.Expire
 	return o.connects() && e.Version != cur.Version && tooYoung
 }
 
@@ -275,8 +275,8 @@ func (cs *Conns) endedByProgram(cur, e crdt.Entry, now int64) bool {
 func (cs *Conns) mayHaveUndatedUse(slot crdt.Slot, v crdt.Version) bool {
 	m := cs.m
 	o := &m.options
-	foundHere := v.Time.Wall == 0 && (v.Member == m.member || m.keys.alsoPreexisting(slot))
-	undated := foundHere || (isPreexisting(v) && o.Expire > 0)
+	foundHere := v.Time.IsFound() && (v.Member == m.member || m.keys.alsoPreexisting(slot))
+	undated := foundHere || (v.Time.IsPreexisting() && o.Expire > 0)
 	if !undated {
 		return false
 	}

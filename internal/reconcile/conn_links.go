@@ -57,7 +57,7 @@ func (cs *Conns) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, 
 		return 0, false
 	}
 	here := by.Member == m.member
-	usedAt := now - max(int64(ageOf(by, wall)), 0)
+	usedAt := now - max(int64(by.Time.Age(wall)), 0)
 	m.keys.advance(parentUsedAt, slot, usedAt)
 	cs.Deadlines.kept(slot, now)
 	if here {
@@ -67,7 +67,7 @@ func (cs *Conns) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, 
 	// before the agents ran is renewed only if its parent is used by this member, or by the member
 	// that published the dependent. Any other member's element may have another value.
 	byThirdMember := !here && e.Version.Member != by.Member
-	if isPreexisting(by) || (isPreexisting(e.Version) && byThirdMember) {
+	if by.Time.IsPreexisting() || (e.Version.Time.IsPreexisting() && byThirdMember) {
 		return slot, true
 	}
 	m.LRU.rewriteCopy(slot, e, by, now)
@@ -82,7 +82,7 @@ func (cs *Conns) revives(deleted, by crdt.Version, wall int64) bool {
 	here := by.Member == m.member
 	// A pre-existing parent on another host proves no use, and reviving the dependent for such a
 	// parent would make this member the owner.
-	recent := ageOf(by, wall) < m.options.Expire && (here || !isPreexisting(by))
+	recent := by.Time.Age(wall) < m.options.Expire && (here || !by.Time.IsPreexisting())
 	if m.options.Expire == 0 {
 		// The tombstone may be in the name of the parent's owner, as after that owner was absent.
 		// The owner then revives the dependent itself, and so keeps owning it.
@@ -90,7 +90,7 @@ func (cs *Conns) revives(deleted, by crdt.Version, wall int64) bool {
 		// If the dependent is from before this host's agent ran, a use on another host does not
 		// revive it. That use does not show that the dependent's value here is correct.
 		byThirdMember := !here && by.Member != deleted.Member
-		remoteUseCounts := byThirdMember && !isPreexisting(by) && !isPreexisting(deleted)
+		remoteUseCounts := byThirdMember && !by.Time.IsPreexisting() && !deleted.Time.IsPreexisting()
 		recent = here || remoteUseCounts
 	}
 	if m.options.IdleTimeout > 0 && !here && !cs.Owners.isAbsent(deleted.Member) {
@@ -107,7 +107,7 @@ func (cs *Conns) reviveDependent(slot crdt.Slot, key []byte, deleted, by crdt.Ve
 	if !cs.revives(deleted, by, wall) {
 		return
 	}
-	if by.Member == m.member && !isPreexisting(by) {
+	if by.Member == m.member && !by.Time.IsPreexisting() {
 		cs.DeletedDependents.want(slot, key, now)
 	}
 	u := m.Unsettled.find(key)
@@ -115,7 +115,7 @@ func (cs *Conns) reviveDependent(slot crdt.Slot, key []byte, deleted, by crdt.Ve
 		return
 	}
 	hasOlderValue := u.older != nil && u.older.Present
-	if m.options.impliesExpiry() && isPreexisting(by) && hasOlderValue {
+	if m.options.impliesExpiry() && by.Time.IsPreexisting() && hasOlderValue {
 		// The parent is from before the agent ran, so the dependent is revived with a version of
 		// that kind, too. An ordinary version would tell the other members that this host carries
 		// traffic.
@@ -125,7 +125,7 @@ func (cs *Conns) reviveDependent(slot crdt.Slot, key []byte, deleted, by crdt.Ve
 	}
 	// Record the parent's use. Otherwise the revived entry would count as never having had a
 	// parent, and never expire.
-	m.keys.advance(parentUsedAt, slot, now-max(int64(ageOf(by, wall)), 0))
+	m.keys.advance(parentUsedAt, slot, now-max(int64(by.Time.Age(wall)), 0))
 	m.Unsettled.spare(key, u, now)
 }
 
@@ -143,10 +143,10 @@ func (cs *Conns) renewDependent(slot crdt.Slot, e *crdt.Entry, by crdt.Version, 
 	if !here {
 		often *= 2
 	}
-	written := madeAt(e.Version)
+	written := e.Version.Time.MadeAt()
 	since := min(m.Store.Progress().Complete(m.member), by.Time.Wall)
 	old := time.Duration(since-written) >= often
-	found := isPreexisting(e.Version)
+	found := e.Version.Time.IsPreexisting()
 	if !here && m.options.Expire == 0 {
 		// Without expiry by age, another host's use needs no renewal here. A renewal would also
 		// harm: the owner's delete is dated just after the version that the owner knows, and would
@@ -164,7 +164,7 @@ func (cs *Conns) renewDependent(slot crdt.Slot, e *crdt.Entry, by crdt.Version, 
 	}
 	// A host that does not know of this use dates its delete one logical step after the entry
 	// (Stamps.ofBackdatedDelete). The new version takes two steps, so that it wins over that delete.
-	next := crdt.Version{Time: e.Version.Time.Next().Next(), Member: by.Member}
+	next := crdt.Version{Time: e.Version.Time.Renewal(), Member: by.Member}
 	if old || found {
 		next.Time = crdt.Timestamp{Wall: max(since, written, e.Version.Time.Wall+1)}
 	}
@@ -199,7 +199,7 @@ func (cs *Conns) stillHas(slot crdt.Slot, cur *crdt.Entry) bool {
 func (cs *Conns) refuseProxyDelete(slot crdt.Slot, cur, e crdt.Entry, now int64) bool {
 	m := cs.m
 	var packet int64
-	if m.options.Expire > 0 && isPreexisting(cur.Version) {
+	if m.options.Expire > 0 && cur.Version.Time.IsPreexisting() {
 		// The version of cur is from before the agents ran, and has no real time. The new
 		// version gets the time of the last packet. Otherwise the entry could expire at once.
 		packet = min(cs.Owners.lastPacket(cur), cs.booted+now)
@@ -275,7 +275,7 @@ func (cs *Conns) endsHere(slot crdt.Slot, e crdt.Entry) bool {
 // expired to others only if this host's clock is behind.
 func (cs *Conns) hasActiveParent(slot crdt.Slot, cur crdt.Entry, now int64) bool {
 	m := cs.m
-	if m.options.Kept == 0 || cur.Version.Time.Wall == 0 {
+	if m.options.Kept == 0 || cur.Version.Time.IsFound() {
 		return false
 	}
 	within := func(at int64, d time.Duration) bool { return at != 0 && now-at < int64(cmp.Or(d, m.options.Kept)) }

@@ -62,7 +62,7 @@ func (c *OverrideCounter) adding(e crdt.Entry) {
 // kernel is what the first scan has read under the entry's key.
 func (c *OverrideCounter) restoring(e crdt.Entry, kernel Content) {
 	switch {
-	case c.options.SendOnly || Dropped(e) || c.values.holds(kernel, contentOf(e)):
+	case c.options.SendOnly || e.IsDrop() || c.values.holds(kernel, contentOf(e)):
 	case kernel.Present:
 		c.unreported.Replaced.count(e)
 	default:

@@ -54,7 +54,7 @@ func (o *Owners) Update(ask func(member string) Presence) {
 
 // Presence returns whether a member is alive, as of the latest Update.
 func (o *Owners) Presence(member string) Presence {
-	if o.ask == nil || member == o.member || member == dropMember {
+	if o.ask == nil || member == o.member || crdt.NamesDrop(member) {
 		return Presence{}
 	}
 	p, known := o.known[member]
@@ -79,21 +79,11 @@ func (o *Owners) Owns(key []byte) bool {
 // kernel map before the agent started (a pre-existing one) does not count, because any host can
 // have written it.
 func (o *Owners) owns(e crdt.Entry) bool {
-	return e.Version.Member == o.member && !isPreexisting(e.Version)
+	return e.Version.Member == o.member && !e.Version.Time.IsPreexisting()
 }
 
 func (o *Owners) isAbsent(member string) bool {
 	return o.options.owned() && o.Presence(member).AbsentSince != 0
-}
-
-// byProxy returns the version of the tombstone with which another member deletes an entry in its
-// owner's name. v is the entry's version. If v marks an element from before the agents ran, so does
-// the result, and each host that had the key then refuses the tombstone.
-func byProxy(v crdt.Version) crdt.Version {
-	if isPreexisting(v) && v.Time.Wall != 0 {
-		v.Time.Logical += preexistingStep - 1
-	}
-	return crdt.Version{Time: v.Time.Next(), Member: v.Member}
 }
 
 // endsByProxy reports whether the tombstone e would delete an element that belongs to this host,
@@ -106,20 +96,20 @@ func (o *Owners) endsByProxy(cur, e crdt.Entry, from string, wall, now int64) bo
 	}
 	ownEntry := cur.Version.Member == o.member
 	inOwnName := e.Version.Member == o.member
-	if o.options.Expire > 0 && ageOf(e.Version, wall) >= o.options.Expire {
+	if o.options.Expire > 0 && e.Version.Time.Age(wall) >= o.options.Expire {
 		// The tombstone is old enough to be an expiry, so this host applies it, too. The exception
 		// is a pre-existing element that has had a recent packet: no agent was running to publish
 		// that use. A time in the future, such as the end of a ban, proves no packet, so it does
 		// not protect the element from a tombstone in another member's name.
 		idle := time.Duration(wall - o.lastPacket(cur))
 		recentPacket := idle < o.options.Expire && (idle >= 0 || inOwnName)
-		return ownEntry && isPreexisting(cur.Version) && recentPacket
+		return ownEntry && cur.Version.Time.IsPreexisting() && recentPacket
 	}
 	switch {
 	// Entries have no owners here, but the sender may be configured differently, and delete in this
 	// member's name.
 	case !o.options.owned():
-		return ownEntry && e.Version == byProxy(cur.Version)
+		return ownEntry && e.Version == cur.Version.ByProxy()
 	case ownEntry && o.trustsOwnTimer(cur, e):
 		return true
 	case inOwnName:
@@ -127,9 +117,9 @@ func (o *Owners) endsByProxy(cur, e crdt.Entry, from string, wall, now int64) bo
 			return true
 		}
 		// A tombstone with the entry's own version is an expiry: the sender may have Options.Expire.
-		cannotExpire := cur.Version.Time.Wall == 0 && o.options.Expire == 0
+		cannotExpire := cur.Version.Time.IsFound() && o.options.Expire == 0
 		return o.options.impliesExpiry() || cannotExpire
-	case ownEntry && isPreexisting(cur.Version) && o.options.connects():
+	case ownEntry && cur.Version.Time.IsPreexisting() && o.options.connects():
 		p := o.Presence(e.Version.Member) // The member that the tombstone names may be this host under an earlier name.
 		absent := from != e.Version.Member && (p.AbsentSince != 0 || p.Unmet)
 		return o.isLaterConnection(cur, e, wall) || absent
@@ -146,7 +136,7 @@ func (o *Owners) endsByProxy(cur, e crdt.Entry, from string, wall, now int64) bo
 	// tombstone would have a later time. A tombstone whose time directly follows this member's
 	// version was made without a use. A member with other options answers in that way when it
 	// receives an entry whose tombstone it has collected.
-	ownWrite := ownEntry && cur.Version.Time.Wall != 0
+	ownWrite := ownEntry && !cur.Version.Time.IsFound()
 	return o.options.Deletes == FateOwn && ownWrite && e.Version.Time == cur.Version.Time.Next()
 }
 
@@ -171,7 +161,7 @@ func (o *Owners) isLaterConnection(found, e crdt.Entry, wall int64) bool {
 	packet := o.values.latest(found.Value)
 	timeout := o.options.IdleTimeout
 	recentPacket := packet <= wall && time.Duration(wall-packet) < timeout
-	return o.options.impliesExpiry() && recentPacket && ageOf(e.Version, packet) > timeout
+	return o.options.impliesExpiry() && recentPacket && e.Version.Time.Age(packet) > timeout
 }
 
 // outlivesTombstone reports whether an element stays in a kernel map that the agent has just

@@ -27,23 +27,6 @@ import (
 //	conn_preexisting_timers.go    what an element's bpf_timer adds to these rules
 //	conn_preexisting_recall.go    elements from before a change of the map's fields
 
-// The version of an element from before the agents ran (a pre-existing version) usually has the
-// wall time 0. But the tombstone of such an element needs a wall time, or it would be collected at
-// once. So does the version with which a host refuses that tombstone. These versions are marked as
-// pre-existing by their logical time instead: it is a multiple of preexistingStep, from
-// preexistingFrom up to twice that. Timestamp.Next turns such a version into an ordinary one.
-const preexistingFrom, preexistingStep = 1 << 28, 1 << 8
-
-// isPreexisting reports whether v is the version of an element from before the agents ran, for
-// which no write and no use has yet shown which host owns it.
-func isPreexisting(v crdt.Version) bool {
-	return v.Time.Wall == 0 || (v.Time.Logical/preexistingFrom == 1 && v.Time.Logical%preexistingStep == 0)
-}
-
-// ShowsUse reports whether a program's write or a packet has caused the version v. It is false for
-// the version of an element that an agent has merely found in the kernel map at its start.
-func ShowsUse(v crdt.Version) bool { return !isPreexisting(v) }
-
 // Preexisting decides which host's element wins if hosts had the same key before their agents ran.
 type Preexisting struct {
 	m        *Map
@@ -85,9 +68,9 @@ func (f *Preexisting) version() crdt.Version {
 // so does the result, which therefore still loses to any write since v.
 func (f *Preexisting) next(v crdt.Version) crdt.Version {
 	switch {
-	case !isPreexisting(v):
+	case !v.Time.IsPreexisting():
 		return f.m.Stamps.version(0, v.Time)
-	case v.Time.Wall != 0:
+	case !v.Time.IsFound():
 		return f.m.Stamps.afterPreexisting(v)
 	}
 	return crdt.Version{Time: v.Time.Next(), Member: f.m.member}
@@ -119,7 +102,7 @@ func (f *Preexisting) predates(e crdt.Entry) bool {
 // startedWith reports whether the element of cur, the entry in slot, pre-existed on this host.
 func (f *Preexisting) startedWith(slot crdt.Slot, cur crdt.Entry) bool {
 	m := f.m
-	if !isPreexisting(cur.Version) || cur.Deleted {
+	if !cur.Version.Time.IsPreexisting() || cur.Deleted {
 		return false
 	}
 	foundHere := cur.Version.Member == m.member || m.keys.alsoPreexisting(slot)
@@ -152,7 +135,7 @@ func (f *Preexisting) holdsAgainst(key []byte, member string) bool {
 func (f *Preexisting) changed(slot crdt.Slot) {
 	if f.m.keys.alsoPreexisting(slot) {
 		e, _ := f.m.Store.At(slot)
-		f.m.keys.setAlsoPreexisting(slot, isPreexisting(e.Version) && !e.Deleted)
+		f.m.keys.setAlsoPreexisting(slot, e.Version.Time.IsPreexisting() && !e.Deleted)
 	}
 }
 

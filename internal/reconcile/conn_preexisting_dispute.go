@@ -113,11 +113,11 @@ func (f *Preexisting) resolve(slot crdt.Slot, d dispute, r resolution) (ended bo
 	case !sameKey || d.rival.Compare(cur) <= 0: // A write or a use has ended the dispute.
 	case d.opened > r.began || m.Unsettled.find(cur.Key) != nil:
 		return false
-	case cur.Deleted || !isPreexisting(cur.Version):
+	case cur.Deleted || !cur.Version.Time.IsPreexisting():
 		f.mergeRival(slot, d, r)
 	case f.writtenSince(cur, d.rival, r):
 		f.publish(cur, f.next(d.rival.Version), r.now)
-	case isPreexisting(d.rival.Version):
+	case d.rival.Version.Time.IsPreexisting():
 		return f.resolveByEvidence(slot, cur, d, r)
 	default:
 		m.Conns.Overrides.replacing(cur, d.rival)
@@ -138,7 +138,7 @@ func (f *Preexisting) writtenSince(cur, rival crdt.Entry, r resolution) bool {
 	sinceEarlierRun := rival.Version.Member == m.member && writtenByPrograms && !isBlankOf(cur.Value, rival.Value)
 	// The rival got its version in a handover, and this host has the traffic.
 	sinceHandover := m.isTransferred(rival.Version) && !m.Standby.Idle()
-	sinceReconfiguration := isRecalled(rival.Version) && r.writers.hasOnly(m.member, rival.Version.Member)
+	sinceReconfiguration := rival.Version.Time.IsRecalled() && r.writers.hasOnly(m.member, rival.Version.Member)
 	return sinceEarlierRun || sinceHandover || sinceReconfiguration
 }
 
@@ -182,7 +182,7 @@ func (f *Preexisting) outbidsInList(cur, rival crdt.Entry, evidence evidence, r 
 // agent was already replicating. The elements may belong to connections if BPF programs may write the
 // replicated bytes, or if this host has tables of connections, which may need a list of logins.
 func (f *Preexisting) joinsList(cur, rival crdt.Entry) bool {
-	startedLater := madeAt(cur.Version)-madeAt(rival.Version) > observation
+	startedLater := cur.Version.Time.MadeAt()-rival.Version.Time.MadeAt() > observation
 	m := f.m
 	storesOnlyInFields := m.Access == AccessStores && !m.options.Static
 	return startedLater && m.options.isList() && !m.NearConnections && (m.Access == AccessReads || storesOnlyInFields)

@@ -19,7 +19,7 @@ func (w Writers) Add(store *crdt.Store) {
 		if !known || e.Deleted || e.Version.Member == last {
 			continue
 		}
-		if !isPreexisting(e.Version) && !isRecalled(e.Version) {
+		if !e.Version.Time.IsPreexisting() && !e.Version.Time.IsRecalled() {
 			last = e.Version.Member
 			w[last] = true
 		}

@@ -12,12 +12,6 @@ import "github.com/mapgossip/mapgossip/crdt"
 // the last host is reconfigured. The key then counts as pre-existing, and the rules of
 // conn_preexisting.go decide.
 
-// recalledBit is set in the logical time of a version whose time was carried over from before the
-// map's fields were reconfigured.
-const recalledBit = 1 << 24
-
-func isRecalled(v crdt.Version) bool { return v.Time.Logical&recalledBit != 0 && !isPreexisting(v) }
-
 // recalled is what is remembered of an entry from before a change of the fields.
 type recalled struct {
 	time         crdt.Timestamp
@@ -39,10 +33,10 @@ func (f *Preexisting) recall(slot crdt.Slot) (_ recalled, keeps bool) {
 	e, known := former.Store.At(slot)
 	own := e.Version.Member == f.m.member
 	switch {
-	case !known || isPreexisting(e.Version):
+	case !known || e.Version.Time.IsPreexisting():
 		// Of other members' entries, remember only the tombstones whose keys the agent has deleted from
 		// this kernel map. If the kernel map has such a key again, a program of this host has written it.
-	case !own && (!e.Deleted || Dropped(e) || o.SendOnly || former.Standing(slot).isUnwritten()):
+	case !own && (!e.Deleted || e.IsDrop() || o.SendOnly || former.Standing(slot).isUnwritten()):
 	case e.Deleted && e.Version.Time.Wall <= former.Store.Progress().Floor():
 	case o.Expire > 0: // With the old time, an element could expire although it is in use: the old fields may have hidden the use.
 	case !e.Deleted && o.movesTimers(): // A running timer shows which host owns the element, so the old time is not needed.
@@ -66,9 +60,7 @@ func (f *Preexisting) versionOf(key []byte) crdt.Version {
 	if !known || !keeps || (!r.deleted && f.m.Standby.Idle()) {
 		return f.m.Stamps.imported()
 	}
-	t := r.time.Next().Next()
-	t.Logical |= recalledBit
-	return crdt.Version{Time: t, Member: f.m.member}
+	return crdt.Version{Time: r.time.Recalled(), Member: f.m.member}
 }
 
 // endRecall puts this member's tombstones from before the reconfiguration of the fields into the

@@ -13,7 +13,7 @@ import (
 // cur with a greater version. The other arguments are those of Map.Receive.
 func (f *Preexisting) contests(slot crdt.Slot, cur, e crdt.Entry, from string, joining bool, now int64) bool {
 	m := f.m
-	anyPreexisting := isPreexisting(cur.Version) || isPreexisting(e.Version)
+	anyPreexisting := cur.Version.Time.IsPreexisting() || e.Version.Time.IsPreexisting()
 	if !anyPreexisting || e.Compare(cur) <= 0 || f.disputes[slot].phase == lost {
 		return false
 	}
@@ -32,19 +32,19 @@ func (f *Preexisting) contests(slot crdt.Slot, cur, e crdt.Entry, from string, j
 	switch {
 	// e is pre-existing, but cur stems from a write or a use. The member that made e did not know
 	// of cur.
-	case !isPreexisting(cur.Version):
+	case !cur.Version.Time.IsPreexisting():
 		owner := !cur.Deleted && cur.Version.Member == m.member && m.keys.prior(slot) != absence
 		if owner {
 			f.publish(cur, m.Stamps.version(0, e.Version.Time), now)
 		}
 		return owner
 	case cur.Deleted:
-		deletedHere := cur.Version.Member == m.member && cur.Version.Time.Wall != 0
-		if deletedHere && isPreexisting(e.Version) && !e.Deleted {
+		deletedHere := cur.Version.Member == m.member && !cur.Version.Time.IsFound()
+		if deletedHere && e.Version.Time.IsPreexisting() && !e.Deleted {
 			m.Conns.Overrides.unreported.Shared++
 		}
 		return false
-	case !isPreexisting(e.Version) && !(here && f.mayBeOutdated(e)):
+	case !e.Version.Time.IsPreexisting() && !(here && f.mayBeOutdated(e)):
 		fromBeforeStart := here && (joining || f.predates(e))
 		if fromBeforeStart && !m.Conns.Owners.endsByProxy(cur, e, from, m.Conns.booted+now, now) {
 			m.Conns.Overrides.replacing(cur, e)
@@ -96,7 +96,7 @@ func (f *Preexisting) contestsByValue(slot crdt.Slot, cur, e crdt.Entry, here bo
 		return false, true
 	// e has zeros where cur has data, and no data that cur lacks. So cur wins, whatever the traffic
 	// shows.
-	case here && isPreexisting(e.Version) && isBlankOf(e.Value, cur.Value) && !f.joinsList(cur, e):
+	case here && e.Version.Time.IsPreexisting() && isBlankOf(e.Value, cur.Value) && !f.joinsList(cur, e):
 		f.publish(cur, f.next(e.Version), now)
 		return true, true
 	}
@@ -112,7 +112,7 @@ func (f *Preexisting) mayBeOutdated(e crdt.Entry) bool {
 		return false
 	}
 	fromBeforeStart := f.m.options.OneHost && f.predates(e)
-	return fromBeforeStart || isRecalled(e.Version)
+	return fromBeforeStart || e.Version.Time.IsRecalled()
 }
 
 // contestsDelete is contests for a tombstone e. The argument here says that this host defends cur.
@@ -140,7 +140,7 @@ func (f *Preexisting) refuseDelete(slot crdt.Slot, cur, e crdt.Entry, from strin
 	switch {
 	case from == "" && (e.Version == cur.Version || e.Version.Member == m.member): // This member itself deletes the entry.
 		return false
-	case e.Version == cur.Version && m.options.Expire > 0 && ageOf(cur.Version, m.Conns.booted+now) >= m.options.Expire:
+	case e.Version == cur.Version && m.options.Expire > 0 && cur.Version.Time.Age(m.Conns.booted+now) >= m.options.Expire:
 		return false
 	case !m.options.owned() || (m.Standby.Idle() && !f.showsPacket(cur, e, now)):
 		m.Conns.Overrides.replacing(cur, e)
@@ -158,7 +158,7 @@ func (f *Preexisting) refuseDelete(slot crdt.Slot, cur, e crdt.Entry, from strin
 func (f *Preexisting) showsPacket(cur, e crdt.Entry, now int64) bool {
 	m := f.m
 	idle := time.Duration(m.Conns.booted + now - m.Conns.Owners.lastPacket(cur))
-	foundHere := cur.Version.Time.Wall == 0 && cur.Version.Member == m.member
+	foundHere := cur.Version.Time.IsFound() && cur.Version.Member == m.member
 	recentPacket := idle >= 0 && idle < m.options.Expire
 	return e.Version == cur.Version && foundHere && recentPacket
 }

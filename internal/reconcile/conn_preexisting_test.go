@@ -13,9 +13,9 @@ import (
 func TestPreexistingTombstoneAfterUse(t *testing.T) {
 	m, now := newMap(Options{Deletes: FateOwn, OneHost: true}), agingStart
 	m.Record(mapwatch.Change{Kind: mapwatch.Updated, Key: number(1), Value: number(1), Captured: now, Context: 1}, now, now)
-	ended := crdt.Version{Time: crdt.Timestamp{Wall: now + int64(time.Second), Logical: preexistingFrom}, Member: "other"}
+	ended := crdt.Version{Time: crdt.PreexistingAt(now + int64(time.Second)), Member: "other"}
 	m.Receive(crdt.Entry{Key: number(1), Version: ended, Deleted: true}, "other", false, now+int64(2*time.Second))
-	if e, _ := m.Store.Get(number(1)); e.Deleted || isPreexisting(e.Version) || e.Version.Compare(ended) <= 0 {
+	if e, _ := m.Store.Get(number(1)); e.Deleted || e.Version.Time.IsPreexisting() || e.Version.Compare(ended) <= 0 {
 		t.Errorf("%+v", e)
 	}
 }
@@ -37,7 +37,7 @@ func TestKeepOfPreexisting(t *testing.T) {
 			t.Fatal(err)
 		}
 		m.Conns.Keep(number(1), by, now, now)
-		if e, _ := m.Store.Get(number(1)); isPreexisting(e.Version) == decides {
+		if e, _ := m.Store.Get(number(1)); e.Version.Time.IsPreexisting() == decides {
 			t.Errorf("kept by %+v: %+v", by, e.Version)
 		}
 	}
@@ -51,13 +51,13 @@ func TestPartnerOfPreexistingIsPreexisting(t *testing.T) {
 	for by, found := range map[crdt.Timestamp]bool{
 		{Wall: now}:            false,
 		crdt.Found(agingStart): true,
-		{Wall: now, Logical: preexistingFrom + preexistingStep}: true,
+		crdt.PreexistingAt(now).NextPreexisting(now): true,
 	} {
 		m := newMap(Options{})
 		m.Reveal(number(1), number(1), crdt.Version{Time: by, Member: "self"}, now)
 		m.Settle(now+1, now+1, asItIs) // no write is in flight
 		m.settleAll(Content{true, number(1)}, now+int64(time.Second))
-		if e, known := m.Store.Get(number(1)); !known || isPreexisting(e.Version) != found {
+		if e, known := m.Store.Get(number(1)); !known || e.Version.Time.IsPreexisting() != found {
 			t.Errorf("revealed by %+v: %+v", by, e)
 		}
 	}
@@ -70,14 +70,14 @@ func TestPartnerOfPreexistingIsPreexisting(t *testing.T) {
 func TestPreexistingParentSparesNothing(t *testing.T) {
 	now := agingStart + int64(time.Minute)
 	for by, spares := range map[crdt.Version]bool{
-		{Time: crdt.Timestamp{Wall: now}, Member: "third"}:                                             true,
-		{Time: crdt.Timestamp{Wall: now, Logical: preexistingFrom + preexistingStep}, Member: "third"}: false,
+		{Time: crdt.Timestamp{Wall: now}, Member: "third"}:                    true,
+		{Time: crdt.PreexistingAt(now).NextPreexisting(now), Member: "third"}: false,
 	} {
 		m := newMap(Options{Deletes: FateOwn, Expire: time.Hour, Kept: 20 * time.Second})
 		found := crdt.Entry{Key: number(1), Value: number(1), Version: crdt.Version{Time: crdt.Found(agingStart), Member: "other"}}
 		m.Receive(found, "other", false, agingStart)
 		m.apply(agingStart)
-		ended := crdt.Version{Time: crdt.Timestamp{Wall: agingStart, Logical: preexistingFrom}, Member: "other"}
+		ended := crdt.Version{Time: crdt.PreexistingAt(agingStart), Member: "other"}
 		m.Receive(crdt.Entry{Key: found.Key, Version: ended, Deleted: true}, "other", false, now)
 		m.Conns.Keep(found.Key, by, now, now)
 		m.Conns.Uses.SetWatermark(now + int64(time.Second))
@@ -114,7 +114,7 @@ func TestPartnerOfRecalledIsPreexisting(t *testing.T) {
 	m.FirstRead.resume(&Past{Store: m.Store, Earlier: &earlier})
 	m.Stamps.SetImportTime(crdt.Found(agingStart))
 	m.Reveal(number(2), number(2), m.Conns.Preexisting.versionOf(number(1)), agingStart)
-	if e, known := m.Store.Get(number(2)); !known || !isPreexisting(e.Version) {
+	if e, known := m.Store.Get(number(2)); !known || !e.Version.Time.IsPreexisting() {
 		t.Errorf("got %+v, want a found entry", e)
 	}
 }
@@ -135,7 +135,7 @@ func TestPreexistingBeforeTheRole(t *testing.T) {
 		if _, _, err := m.Receive(m.Stamps.TombstoneFor(found, now), "other", false, now+int64(time.Second)); err != nil {
 			t.Fatal(err)
 		}
-		if e, _ := m.Store.Get(number(1)); e.Deleted == stays || !isPreexisting(e.Version) {
+		if e, _ := m.Store.Get(number(1)); e.Deleted == stays || !e.Version.Time.IsPreexisting() {
 			t.Errorf("with a time of %v from now: %+v", at, e)
 		}
 	}

@@ -20,7 +20,7 @@ import (
 // that does not matter, because the element is not pre-existing.
 func (f *Preexisting) NoteStopped(key []byte, now int64) bool {
 	slot, known := f.m.Store.Find(key)
-	known = known && isPreexisting(f.m.Store.VersionAt(slot))
+	known = known && f.m.Store.VersionAt(slot).Time.IsPreexisting()
 	if known {
 		f.m.keys.advance(stoppedCopyAt, slot, now)
 	}
@@ -44,7 +44,7 @@ func (f *Preexisting) isCopy(slot crdt.Slot) bool {
 // element here, although the stopped timer shows that the element was replicated from another host.
 func (f *Preexisting) isOwnCopy(slot crdt.Slot, e crdt.Entry) bool {
 	liveCopy := f.isCopy(slot) && !e.Deleted
-	return liveCopy && isPreexisting(e.Version) && e.Version.Member == f.m.member
+	return liveCopy && e.Version.Time.IsPreexisting() && e.Version.Member == f.m.member
 }
 
 // yieldCopy notes that e is about to replace cur, whose stopped timer shows that it was replicated
@@ -52,7 +52,7 @@ func (f *Preexisting) isOwnCopy(slot crdt.Slot, e crdt.Entry) bool {
 // replicated, too.
 func (f *Preexisting) yieldCopy(cur, e crdt.Entry, now int64) {
 	if !f.copies {
-		f.copies = !isPreexisting(e.Version) && e.Version.Member != f.m.member
+		f.copies = !e.Version.Time.IsPreexisting() && e.Version.Member != f.m.member
 	}
 	for to, key := range f.m.Conns.links.dependents(cur) {
 		to.Conns.Preexisting.NoteStopped(key, now)
@@ -77,7 +77,7 @@ func (f *Preexisting) costsTimer(cur, e crdt.Entry) bool {
 		return false
 	}
 	losesOwnership := cur.Version.Member == m.member && e.Version.Member != m.member
-	return isPreexisting(e.Version) && losesOwnership
+	return e.Version.Time.IsPreexisting() && losesOwnership
 }
 
 // setLapse notes until when this host refuses other hosts' deletes of a pre-existing element whose

@@ -141,11 +141,11 @@ func (l *Stale) noteMissing(slot crdt.Slot, e crdt.Entry, now int64) {
 	// An entry older than Options.IdleTimeout does not expire if its value has a time in the
 	// future, for example a time that is read with a wrong unit. If the kernel map lacks such an
 	// entry, that is no sign of a flush.
-	expired := m.options.impliesExpiry() && m.Values.latest(e.Value) > m.Conns.booted+now && ageOf(e.Version, m.Conns.booted+now) > m.options.IdleTimeout
+	expired := m.options.impliesExpiry() && m.Values.latest(e.Value) > m.Conns.booted+now && e.Version.Time.Age(m.Conns.booted+now) > m.options.IdleTimeout
 	l.earlier.missing = l.earlier.missing || !expired
 	if !l.earlier.younger {
 		ageOfMapUnknown := !m.Conns.Preexisting.imported || l.pinned == 0
-		l.earlier.younger = ageOfMapUnknown || madeAt(e.Version) <= m.Conns.booted+l.pinned
+		l.earlier.younger = ageOfMapUnknown || e.Version.Time.MadeAt() <= m.Conns.booted+l.pinned
 	}
 	l.had(slot, now)
 }
@@ -172,7 +172,7 @@ func (l *Stale) isOwn(slot crdt.Slot, e crdt.Entry) bool {
 func (l *Stale) isForeign(slot crdt.Slot, e crdt.Entry) bool {
 	m := l.m
 	switch {
-	case !isPreexisting(e.Version) || e.Version.Member == m.member || l.writers[e.Version.Member]:
+	case !e.Version.Time.IsPreexisting() || e.Version.Member == m.member || l.writers[e.Version.Member]:
 		return false
 	// A host whose kernel map was empty at the start writes the entries that may be static, such as
 	// port forwards.

@@ -11,11 +11,8 @@ import (
 // before the agents ran. Its time is recent enough that no member has collected the tombstones of
 // that time. It is also early enough to lose to each write that has not reached this member yet.
 func (s *Stamps) afterPreexisting(v crdt.Version) crdt.Version {
-	t := crdt.Timestamp{Wall: max(madeAt(v), s.progress.Complete(s.member)+1, s.progress.Floor()+1), Logical: preexistingFrom}
-	if t.Wall == v.Time.Wall {
-		t.Logical = max(preexistingFrom, v.Time.Logical-v.Time.Logical%preexistingStep+preexistingStep)
-	}
-	return crdt.Version{Time: t, Member: s.member}
+	wall := max(s.progress.Complete(s.member), s.progress.Floor()) + 1
+	return crdt.Version{Time: v.Time.NextPreexisting(wall), Member: s.member}
 }
 
 // ofRestore returns the version with which the agent restores a deleted dependent. The argument ended
@@ -37,7 +34,7 @@ func (s *Stamps) ofUse(e crdt.Entry, kernel Content, seenAt, wall int64) crdt.Ve
 		// A time in the future is a deadline, which each packet moves on. The version advances as
 		// far as the deadline has.
 		if at >= wall {
-			at = madeAt(e.Version) + int64(by)
+			at = e.Version.Time.MadeAt() + int64(by)
 		}
 	}
 	if s.options.OneHost && at > e.Version.Time.Wall && at < wall {
@@ -60,10 +57,10 @@ func (s *Stamps) ofUse(e crdt.Entry, kernel Content, seenAt, wall int64) crdt.Ve
 func (s *Stamps) TombstoneFor(e crdt.Entry, wall int64) crdt.Entry {
 	v := e.Version
 	switch {
-	case isPreexisting(v):
-	case s.options.Expire > 0 && ageOf(v, wall) >= s.options.Expire: // The entry has expired.
+	case v.Time.IsPreexisting():
+	case s.options.Expire > 0 && v.Time.Age(wall) >= s.options.Expire: // The entry has expired.
 	case s.options.owned():
-		v = byProxy(v)
+		v = v.ByProxy()
 	case s.options.connects():
 		v = crdt.Version{Time: v.Time.Next(), Member: s.member}
 	}

@@ -39,14 +39,14 @@ func (cs *Conns) losesTimer(cur, e crdt.Entry, now int64) bool {
 	if !losesOwnership {
 		return false
 	}
-	replacesPreexisting := isPreexisting(cur.Version) && !isPreexisting(e.Version)
+	replacesPreexisting := cur.Version.Time.IsPreexisting() && !e.Version.Time.IsPreexisting()
 	mayBeCopy := replacesPreexisting && m.options.isLate(e, cs.booted+now) && m.Values.holds(contentOf(cur), contentOf(e))
 	return !mayBeCopy
 }
 
 // isLate reports whether an entry that arrives at wall is older than the interval between two scans.
 func (o *Options) isLate(e crdt.Entry, wall int64) bool {
-	return e.Version.Time.Wall != 0 && ageOf(e.Version, wall) > o.Timer/TimerScans
+	return !e.Version.Time.IsFound() && e.Version.Time.Age(wall) > o.Timer/TimerScans
 }
 
 // InUseUntilTimer reports whether an element counts as in use for as long as it exists. That is so
@@ -62,9 +62,9 @@ func (cs *Conns) InUseUntilTimer(key []byte, wall int64) (slot crdt.Slot, by crd
 	slot, known := m.Store.Find(key)
 	e, _ := m.Store.At(slot)
 	by = crdt.Version{Time: crdt.Timestamp{Wall: wall}, Member: m.member}
-	packetsHere := !isPreexisting(e.Version) && (cs.Owners.owns(e) || cs.Owners.hasInherited(e, wall, wall-cs.booted))
+	packetsHere := !e.Version.Time.IsPreexisting() && (cs.Owners.owns(e) || cs.Owners.hasInherited(e, wall, wall-cs.booted))
 	if !packetsHere {
-		by.Time.Logical = preexistingFrom
+		by.Time = crdt.PreexistingAt(wall)
 	}
 	live := known && !e.Deleted
 	return slot, by, live && cs.endsHere(slot, e) && !cs.Preexisting.isOwnCopy(slot, e)
@@ -121,13 +121,13 @@ func (cs *Conns) TimerRuns(key []byte, wall, now int64) {
 	// During the first scan, the packet that started the timer may be long ago. So the version only
 	// just wins over the entry, and loses to any later write.
 	case m.restored != nil:
-		m.renew(slot, e, crdt.Version{Time: e.Version.Time.Next().Next(), Member: m.member}, now)
+		m.renew(slot, e, crdt.Version{Time: e.Version.Time.Renewal(), Member: m.member}, now)
 	default:
 		cs.claim(slot, wall, now)
 	}
 }
 
-// claim makes this member the owner of an entry. The version's logical time is not 0, which marks it as
+// claim makes this member the owner of an entry. The version is not exact, which marks it as
 // the work of an agent. Otherwise Activity would conclude that packets change the map's values.
 func (cs *Conns) claim(slot crdt.Slot, wall, now int64) bool {
 	m := cs.m
@@ -166,7 +166,7 @@ func (o *Owners) runsTimers() bool {
 func (o *Owners) hasInherited(e crdt.Entry, wall, now int64) bool {
 	since := max(o.standby.tookOver, o.preexisting.watched)
 	active := time.Duration(now - since)
-	return ageOf(e.Version, wall) >= active && (o.uses.written > since || active > o.options.Timer)
+	return e.Version.Time.Age(wall) >= active && (o.uses.written > since || active > o.options.Timer)
 }
 
 // trustsOwnTimer reports whether this host refuses the tombstone e from the other host of a pair,
@@ -180,13 +180,12 @@ func (o *Owners) trustsOwnTimer(cur, e crdt.Entry) bool {
 	}
 	// A standby accepts the delete. But an agent without state is on standby until it gets its
 	// role, even on the active host. So a standby refuses an ordinary tombstone for a pre-existing
-	// element, unless the tombstone directly follows a program's write. A write normally has the
-	// logical time 0, so the tombstone that follows it has the logical time 1.
+	// element, unless the tombstone directly follows a program's write.
 	if !o.standby.Idle() {
 		return true
 	}
-	followsWrite := e.Version.Time.Logical <= 1
-	return isPreexisting(cur.Version) && !isPreexisting(e.Version) && !followsWrite
+	followsWrite := !e.Version.Time.IsRenewal()
+	return cur.Version.Time.IsPreexisting() && !e.Version.Time.IsPreexisting() && !followsWrite
 }
 
 // lastPacket returns a lower bound for the wall time of the last packet of a pre-existing element.
@@ -195,7 +194,7 @@ func (o *Owners) trustsOwnTimer(cur, e crdt.Entry) bool {
 func (o *Owners) lastPacket(found crdt.Entry) int64 {
 	packet := o.values.latest(found.Value)
 	if o.options.Pair && o.options.adoptsTimers() {
-		return max(packet, madeAt(found.Version)-int64(o.options.Timer))
+		return max(packet, found.Version.Time.MadeAt()-int64(o.options.Timer))
 	}
 	return packet
 }

@@ -208,7 +208,7 @@ func (u *Uses) used(slot crdt.Slot, e crdt.Entry, kernel Content, at, wall int64
 	// Another host may have used the element later than this host. Only the times can show that,
 	// and they are useless if the entry's version lies in the future.
 	packet, _ := u.values.later(kernel.Value, e.Value)
-	return packet == 0 || packet > madeAt(e.Version) || madeAt(e.Version) > wall
+	return packet == 0 || packet > e.Version.Time.MadeAt() || e.Version.Time.MadeAt() > wall
 }
 
 // mayBeInUse reports whether programs of this host have lately used an element or a parent of it.

@@ -92,7 +92,7 @@ func (u *Uses) sawUntimed(slot crdt.Slot, e crdt.Entry, kernel Content, at, wall
 	// This host's own entry has the fields as its programs had left them.
 	switch own := e.Version.Member == u.member; {
 	case own && !seen.isExact() && bytes.Equal(kernel.Value, e.Value):
-		u.keys.advance(sameSince, slot, at-int64(max(ageOf(e.Version, wall), 0)))
+		u.keys.advance(sameSince, slot, at-int64(max(e.Version.Time.Age(wall), 0)))
 		mayBeUsed = false
 	case own && seen == 0:
 		mayBeUsed = true

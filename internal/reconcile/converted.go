@@ -130,7 +130,7 @@ func (f *FirstRead) weighMigration(slot crdt.Slot, e crdt.Entry, kernel Content)
 	differs := !bytes.Equal(loaded, converted)
 	signs := &f.migration
 	switch {
-	case isPreexisting(e.Version) && e.Version.Member == m.member:
+	case e.Version.Time.IsPreexisting() && e.Version.Member == m.member:
 		signs.certain = signs.certain || differs
 	case !m.Loader.reports() || m.Loader.notes.at(slot) >= NoteWritten:
 	case differs:

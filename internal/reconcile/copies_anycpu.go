@@ -183,7 +183,7 @@ func (m *Map) wasNeverLevelled(k *cpuLookup, c Content) bool {
 	if k.firstRead || m.restored != nil {
 		// No agent has levelled a pre-existing element, and the earlier run may have ended before it did.
 		isEarlier := m.Values.differsOnlyInTimes(c, k.entry) && m.Values.lead(c.Value, k.entry.Value) == 0
-		levelled := 2*holders > len(k.cpus) && !isPreexisting(m.Store.VersionAt(k.slot))
+		levelled := 2*holders > len(k.cpus) && !m.Store.VersionAt(k.slot).Time.IsPreexisting()
 		return (isZero || isEarlier) && !levelled
 	}
 	return isZero && !m.array && !m.zerosAreWrites(k, holders)

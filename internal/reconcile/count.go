@@ -96,12 +96,12 @@ type sum struct {
 
 // sumState is the state of one element's counters.
 type sumState struct {
-	generation generation // Shares of earlier generations are tombstones.
-	live       int32      // how many of the element's entries are not tombstones
-	postponed  bool       // the kernel lacks counts of other hosts, see Counts.Postpones
-	due        bool       // the element is in Counts.due
-	backlogged bool       // the element is in Counts.backlog
-	read       bool       // the next exchange publishes what programs of this host have added
+	generation crdt.Generation // Shares of earlier generations are tombstones.
+	live       int32           // how many of the element's entries are not tombstones
+	postponed  bool            // the kernel lacks counts of other hosts, see Counts.Postpones
+	due        bool            // the element is in Counts.due
+	backlogged bool            // the element is in Counts.backlog
+	read       bool            // the next exchange publishes what programs of this host have added
 }
 
 // NewCounts returns the Counts for a map with keys of keyBytes bytes and the given number of counters in each value. The other
@@ -315,7 +315,7 @@ func (c *Counts) postpones(e crdt.Entry) bool {
 		return false
 	}
 	s, known := c.findSum(elementOf(e.Key))
-	g, _ := generationOf(e.Version)
+	g, _ := e.Version.Time.Generation()
 	resets := authorOf(e.Key) == baseAuthor || authorOf(e.Key).isSeed()
 	onlyAdds := known && s.live > 0 && s.generation == g && !resets
 	return onlyAdds && c.Postpones(elementOf(e.Key))

@@ -24,7 +24,7 @@ const (
 	markGeneration        // This mark is that of generation 0, and later ones follow.
 )
 
-func (g generation) mark() uint32 { return markGeneration + uint32(g) }
+func markOf(g crdt.Generation) uint32 { return markGeneration + uint32(g) }
 
 // Counting describes the counters of a map, and this host's part in them.
 type Counting struct {
@@ -203,7 +203,7 @@ func (c *Counts) operation(element []byte, how *Counting) mapwatch.TallyOp {
 		op.Others[i] = total - op.Own[i]
 	}
 	if !how.Windows {
-		op.Mark = s.generation.mark()
+		op.Mark = markOf(s.generation)
 	}
 	return op
 }
@@ -230,7 +230,7 @@ func (c *Counts) Exchanged(op mapwatch.TallyOp, how *Counting, wall int64) (sent
 	s := c.sumOf(op.Key)
 	sent = true
 	if op.Mark == markProbe {
-		op.Mark = s.generation.mark()
+		op.Mark = markOf(s.generation)
 	}
 	if found, is := errors.AsType[*mapwatch.TallyMismatch](op.Err); is {
 		if c.resolve(op, found, how, wall) {
@@ -244,7 +244,7 @@ func (c *Counts) Exchanged(op mapwatch.TallyOp, how *Counting, wall int64) (sent
 	}
 	share, known := c.entry(op.Key, c.author)
 	published := known && !share.Deleted
-	_, named := generationOf(share.Version)
+	_, named := share.Version.Time.Generation()
 	upgrades := published && !named && op.Mark >= markGeneration
 	mayBeLeftOver := how.Idle && !c.counting
 	c.unsent.remove(op.Key)
@@ -282,7 +282,7 @@ func (c *Counts) resolve(op mapwatch.TallyOp, element *mapwatch.TallyMismatch, h
 	case c.unnoted(element) == c.allCounters():
 		// The element is new, or is about to be deleted. Its entry will tell.
 		e, known := how.Elements.Store.Get(op.Key)
-		stays := how.Elements.array || (how.Evicts && Dropped(e))
+		stays := how.Elements.array || (how.Evicts && e.IsDrop())
 		if known && e.Deleted && !stays {
 			return false
 		}
@@ -331,7 +331,7 @@ func (c *Counts) resolve(op mapwatch.TallyOp, element *mapwatch.TallyMismatch, h
 		reset = c.raisedSums(op.Key, added, raised, how)
 		if element.Mark > op.Mark && !how.ReceiveOnly {
 			// An absent host may have shares of a generation that only the void note remembers.
-			c.sumOf(op.Key).generation = generation(element.Mark - markGeneration)
+			c.sumOf(op.Key).generation = crdt.Generation(element.Mark - markGeneration)
 		}
 	case !how.ReceiveOnly:
 		c.sow(op.Key, raised, wall)
@@ -396,7 +396,7 @@ func (c *Counts) publishShare(element []byte, own []uint64, mark uint32, wall in
 	g := c.sumOf(element).generation
 	e := crdt.Entry{Key: keyOf(element, c.author), Version: c.stamp(element, c.author, c.afterSeeds(element, wall))}
 	if mark >= markGeneration {
-		e.Version = g.name(e.Version)
+		e.Version = inGeneration(g, e.Version)
 	}
 	// A share of 0 becomes a tombstone, so that it is collected eventually. After a delete it stays,
 	// because it may be the last entry that has the element's generation.

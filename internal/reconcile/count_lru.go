@@ -77,7 +77,7 @@ func (c *Counts) Evicted(e Eviction, last []uint64) {
 		return
 	}
 	r.evicted = r.evicted || e.At > r.exchanged
-	if r.hasShared && len(last) == len(shared) && r.mark == s.generation.mark() {
+	if r.hasShared && len(last) == len(shared) && r.mark == markOf(s.generation) {
 		c.publishUnread(e, last, shared, r.mark)
 	}
 	// Programs count the next element from zero, and it may be evicted before any exchange finds it.

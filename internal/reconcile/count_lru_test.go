@@ -19,7 +19,7 @@ func countedInLRUMaps(t *testing.T) *quotaModel {
 // drop merges the drop of the element's entry, and returns it.
 func (h *quotaHost) drop() crdt.Entry {
 	e, _ := h.how.Elements.Store.Get(quotaKey)
-	drop := dropOf(cloneEntry(e))
+	drop := cloneEntry(e).Drop()
 	_, _, err := h.how.Elements.Store.Merge(drop)
 	h.must(err)
 	return drop

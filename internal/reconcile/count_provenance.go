@@ -66,7 +66,7 @@ type provenance struct {
 
 // lastState is what an element had in the replaced kernel map, besides its sums.
 type lastState struct {
-	generation generation
+	generation crdt.Generation
 	known      bool // The element had counts, and its numbers are not judged yet.
 }
 
@@ -118,7 +118,7 @@ func (c *Counts) SetProvenance(of []Provenance) {
 
 // lastKnown returns the generation and the sums that an element had in the replaced kernel map. The
 // sums are nil if it had none, or if its numbers are judged.
-func (c *Counts) lastKnown(element []byte) (generation, []uint64) {
+func (c *Counts) lastKnown(element []byte) (crdt.Generation, []uint64) {
 	last, sums := c.provenance.changed.get(element)
 	switch {
 	case last != nil && last.known:

@@ -14,7 +14,7 @@ import (
 func countsWith(t *testing.T, elements int) *Counts {
 	c := NewCounts(4, 1, "self", crdt.NewClock(time.Hour), maphash.MakeSeed())
 	c.SetAuthor(AuthorOf(1))
-	version := generation(0).name(crdt.Version{Time: crdt.Timestamp{Wall: 1}, Member: "other"})
+	version := inGeneration(0, crdt.Version{Time: crdt.Timestamp{Wall: 1}, Member: "other"})
 	for i := range elements {
 		share := crdt.Entry{Key: keyOf(elementKey(i), AuthorOf(2)), Value: valueOf([]uint64{7}), Version: version}
 		if _, won, err := c.Map.Receive(share, "other", false, 0); !won {

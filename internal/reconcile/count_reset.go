@@ -20,7 +20,8 @@ import (
 //
 // Release 0.6.0 knows no generations, and adds up all entries. Its shares name no generation, and
 // it would publish them again after a reset. So a base subtracts those that its writer knows, and
-// otherwise ends the older ones. An upgraded member publishes its shares again, with a generation.
+// is then marked as amended. Any other base ends the older ones.
+// An upgraded member publishes its shares again, with a generation.
 //
 // HAZARD: a reset subtracts a share of release 0.6.0 while that share is dropped elsewhere, by a
 // delete or by its member's upgrade. The counter is then too low by the share, until the next reset.
@@ -28,48 +29,30 @@ import (
 // baseAuthor is in the key of an element's base.
 var baseAuthor = Author{0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff}
 
-// generation counts the resets and deletes of an element. It is stored in the logical part of a
-// version's time, because the keys and values of entries must stay as release 0.6.0 has them.
-type generation uint32
-
-// These bits of a logical part lie above the generation.
-const (
-	hasGeneration     = 1 << 31 // The logical part is a generation. No clock counts that far.
-	subtractsReleased = 1 << 30 // The entry is a base that subtracts shares of release 0.6.0.
-)
-
-// generationOf returns the generation that a version names. ok is false if it names none.
-func generationOf(v crdt.Version) (g generation, ok bool) {
-	if v.Time.Logical&hasGeneration == 0 {
-		return 0, false
-	}
-	return generation(v.Time.Logical &^ (hasGeneration | subtractsReleased)), true
-}
-
-// name returns v with the generation in it. The result is not earlier than v if v names no later
-// generation.
-func (g generation) name(v crdt.Version) crdt.Version {
-	v.Time.Logical = hasGeneration | v.Time.Logical&subtractsReleased | uint32(g)
+// inGeneration returns v with a generation in it. The keys and values of entries have no place for
+// one, because they must stay as release 0.6.0 has stored them.
+func inGeneration(g crdt.Generation, v crdt.Version) crdt.Version {
+	v.Time = v.Time.InGeneration(g)
 	return v
 }
 
 // hasEnded reports whether e is a share that no longer counts, if its element's generation is latest.
-func (c *Counts) hasEnded(e crdt.Entry, latest generation) bool {
+func (c *Counts) hasEnded(e crdt.Entry, latest crdt.Generation) bool {
 	if e.Deleted || authorOf(e.Key) == baseAuthor {
 		return false
 	}
-	if g, ok := generationOf(e.Version); ok {
+	if g, ok := e.Version.Time.Generation(); ok {
 		return g < latest
 	}
 	base, _ := c.entry(elementOf(e.Key), baseAuthor)
-	isSubtracted := !base.Deleted && base.Version.Time.Logical&subtractsReleased != 0
+	isSubtracted := !base.Deleted && base.Version.Time.IsAmended()
 	return !isSubtracted && e.Version.Time.Wall < base.Version.Time.Wall
 }
 
 // baseGeneration returns the generation of an element's base, or 0 without one.
-func (c *Counts) baseGeneration(element []byte) generation {
+func (c *Counts) baseGeneration(element []byte) crdt.Generation {
 	base, _ := c.entry(element, baseAuthor)
-	g, _ := generationOf(base.Version)
+	g, _ := base.Version.Time.Generation()
 	return g
 }
 
@@ -81,14 +64,14 @@ func (c *Counts) merge(e crdt.Entry) (crdt.Slot, bool, error) {
 	}
 	element := elementOf(e.Key)
 	isBase := authorOf(e.Key) == baseAuthor
-	var latest generation
+	var latest crdt.Generation
 	if s, known := c.findSum(element); known {
 		latest = s.generation
 	} else {
 		latest = c.baseGeneration(element)
 	}
 	before := latest
-	if g, _ := generationOf(e.Version); isBase || !e.Deleted {
+	if g, _ := e.Version.Time.Generation(); isBase || !e.Deleted {
 		latest = max(latest, g)
 	}
 	if isBase {
@@ -99,7 +82,7 @@ func (c *Counts) merge(e crdt.Entry) (crdt.Slot, bool, error) {
 			e.Deleted = base.Deleted
 			e.Version = base.Version
 		}
-		e.Version = latest.name(e.Version)
+		e.Version = inGeneration(latest, e.Version)
 	} else if c.hasEnded(e, latest) {
 		e.Value = nil
 		e.Deleted = true
@@ -158,13 +141,13 @@ func (c *Counts) Set(element []byte, numbers []uint64, wall int64) {
 	base := slices.Clone(numbers)
 	v := c.stamp(element, baseAuthor, wall)
 	for e := range c.entries(element) {
-		if _, ends := generationOf(e.Version); !ends {
+		if _, ends := e.Version.Time.Generation(); !ends {
 			addNumbers(base, e.Value, -1)
-			v.Time.Logical = subtractsReleased
+			v.Time = v.Time.Amended()
 		}
 	}
 	next := c.sumOf(element).generation + 1
-	c.publish(crdt.Entry{Key: keyOf(element, baseAuthor), Value: valueOf(base), Version: next.name(v)})
+	c.publish(crdt.Entry{Key: keyOf(element, baseAuthor), Value: valueOf(base), Version: inGeneration(next, v)})
 	c.Touch(element)
 }
 
@@ -176,8 +159,8 @@ func (c *Counts) Set(element []byte, numbers []uint64, wall int64) {
 func (c *Counts) Deleted(tombstone crdt.Entry, how *Counting, wall int64) {
 	// The tombstone of an expiry has the entry's old version. Half the time allows for other clocks.
 	expire := how.Elements.options.Expire
-	expired := expire > 0 && ageOf(tombstone.Version, wall) >= expire/2
-	dropped := how.Evicts && Dropped(tombstone)
+	expired := expire > 0 && tombstone.Version.Time.Age(wall) >= expire/2
+	dropped := how.Evicts && tombstone.IsDrop()
 	if expired && how.KeepsExpired {
 		return
 	}
@@ -208,7 +191,7 @@ func (c *Counts) resetByDelete(element []byte, deleted crdt.Version) {
 	}
 	deleted.Time = crdt.Timestamp{Wall: max(deleted.Time.Wall, base.Version.Time.Wall+1)}
 	next := c.sumOf(element).generation + 1
-	slot, won, _ := c.merge(crdt.Entry{Key: keyOf(element, baseAuthor), Deleted: true, Version: next.name(deleted)})
+	slot, won, _ := c.merge(crdt.Entry{Key: keyOf(element, baseAuthor), Deleted: true, Version: inGeneration(next, deleted)})
 	c.note(slot, won, own)
 	c.Touch(element)
 }

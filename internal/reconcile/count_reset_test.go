@@ -486,7 +486,7 @@ func TestResetsTakeNoMemory(t *testing.T) {
 
 func TestCountsRefuseOtherSizes(t *testing.T) {
 	c := counted(t, 8, 0).hosts[0].counts
-	v := generation(9).name(crdt.Version{Time: crdt.Timestamp{Wall: math.MaxInt64}, Member: "other"})
+	v := inGeneration(9, crdt.Version{Time: crdt.Timestamp{Wall: math.MaxInt64}, Member: "other"})
 	for _, e := range []crdt.Entry{
 		{Key: quotaKey, Value: make([]byte, 8), Version: v},
 		{Key: keyOf(quotaKey, baseAuthor), Value: make([]byte, 16), Version: v},

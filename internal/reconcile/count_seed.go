@@ -41,10 +41,6 @@ func seedAuthor(n int) Author { return Author{0xff, 0xff, 0xff, 0xff, 0xff, 0xff
 
 func (a Author) isSeed() bool { return a == seedAuthor(int(a[len(a)-1])) }
 
-// wasCleared is set in the logical part of a share's version if a seed has cleared the share. Only a
-// base uses this bit for subtractsReleased.
-const wasCleared = subtractsReleased
-
 // markProbe is the mark of no element. An operation that expects it reads the element's note.
 const markProbe = math.MaxUint32
 
@@ -91,7 +87,7 @@ func (c *Counts) sow(element []byte, raised []uint64, wall int64) {
 	}
 	g := c.sumOf(element).generation
 	write := func(a Author, totals []uint64, wall int64) {
-		c.publish(crdt.Entry{Key: keyOf(element, a), Value: valueOf(totals), Version: g.name(c.stamp(element, a, wall))})
+		c.publish(crdt.Entry{Key: keyOf(element, a), Value: valueOf(totals), Version: inGeneration(g, c.stamp(element, a, wall))})
 	}
 	if nonzero(raised)&inUse != 0 {
 		write(excessAuthor, excess, c.afterSeeds(element, wall))
@@ -120,10 +116,10 @@ func (c *Counts) afterClearing(e crdt.Entry) crdt.Entry {
 	if c.seedAuthors == 0 || len(e.Value) != countBytes*c.counters {
 		return e
 	}
-	g, _ := generationOf(e.Version)
+	g, _ := e.Version.Time.Generation()
 	var counters uint16
 	for seed := range c.seeds(elementOf(e.Key)) {
-		seedGeneration, _ := generationOf(seed.Version)
+		seedGeneration, _ := seed.Version.Time.Generation()
 		isOther := authorOf(seed.Key) != authorOf(e.Key)
 		if isOther && g <= seedGeneration && e.Version.Compare(seed.Version) < 0 {
 			counters |= nonzero(numbers(seed.Value))
@@ -141,9 +137,9 @@ func cleared(e crdt.Entry, counters uint16) crdt.Entry {
 	totals := numbers(e.Value)
 	was := e.Version
 	author := authorOf(e.Key)
-	_, named := generationOf(was)
+	_, named := was.Time.Generation()
 	if named && author != baseAuthor && author != excessAuthor && !author.isSeed() {
-		e.Version.Time.Logical |= wasCleared
+		e.Version.Time = e.Version.Time.Amended()
 	}
 	if e.Version == was && nonzero(totals)&counters == 0 {
 		return e
@@ -194,8 +190,9 @@ func (c *Counts) clearOwn(element []byte, counters uint16) {
 	})
 }
 
+// isCleared reports whether a seed has cleared a share, which marks the share as amended.
 func isCleared(share crdt.Entry) bool {
-	return !share.Deleted && share.Version.Time.Logical&wasCleared != 0
+	return !share.Deleted && share.Version.Time.IsAmended()
 }
 
 // mayPredateSeeds reports whether the kernel's note about an element may be older than its seeds.

@@ -26,7 +26,7 @@ func TestSeedsResetSingleCounters(t *testing.T) {
 				}
 				want[counter] += n
 			}
-			v := generation(1).name(crdt.Version{Time: crdt.Timestamp{Wall: int64(i+1) * int64(time.Second)}, Member: "other"})
+			v := inGeneration(1, crdt.Version{Time: crdt.Timestamp{Wall: int64(i+1) * int64(time.Second)}, Member: "other"})
 			entries = append(entries, crdt.Entry{Key: keyOf(quotaKey, author), Value: valueOf(totals), Version: v})
 		}
 		receive := func(c *Counts, entries []crdt.Entry) {

@@ -100,7 +100,7 @@ func TestCountsLeaveNoPointersToCollect(t *testing.T) {
 	c.SetAuthor(AuthorOf(1))
 	before := scannedHeapBytes()
 
-	version := generation(0).name(crdt.Version{Time: crdt.Timestamp{Wall: 1}, Member: "first"})
+	version := inGeneration(0, crdt.Version{Time: crdt.Timestamp{Wall: 1}, Member: "first"})
 	for i := range elements {
 		share := crdt.Entry{Key: keyOf(elementKey(i), AuthorOf(2)), Value: valueOf([]uint64{7}), Version: version}
 		if _, won, err := c.Map.Receive(share, "first", false, 0); !won {

@@ -105,7 +105,7 @@ func (f *Fights) isRoutine(cur, e *crdt.Entry) bool {
 	case o.EvictDeletes, o.HasCounts: // The delete may be an eviction, or the reset of a counter.
 		return true
 	case cur.Deleted: // The earlier entry may have run out. If not, the host that deleted it sees the fight.
-		return o.Expire > 0 || Dropped(*cur) || f.values.latest(e.Value) != 0
+		return o.Expire > 0 || cur.IsDrop() || f.values.latest(e.Value) != 0
 	}
 	end := f.values.latest(cur.Value)
 	return end != 0 && end <= e.Version.Time.Wall

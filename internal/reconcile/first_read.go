@@ -169,7 +169,7 @@ func (f *FirstRead) imported(slot crdt.Slot, e crdt.Entry) {
 	f.saw(slot, contentOf(e))
 	f.m.Loader.loaded(slot, &e, contentOf(e))
 	switch t := f.m.Stamps.importTime; {
-	case t.Wall != 0: // The map was filled before it got this kernel map.
+	case !t.IsFound(): // The map was filled before it got this kernel map.
 		f.countAdded(e)
 	case f.complete && e.Version.Time == t && !slices.Contains(f.pending, t):
 		f.pending = append(f.pending, t)
@@ -255,7 +255,7 @@ func (f *FirstRead) judge(slot crdt.Slot) {
 	read := f.read[slot]
 	f.read[slot] = 0
 	switch e, known := m.Store.At(slot); {
-	case !known || Dropped(e):
+	case !known || e.IsDrop():
 	case e.Version.Time.Wall >= f.began: // A later write is ordinary replication.
 	case e.Version == m.Conns.Preexisting.version() && !e.Deleted:
 		f.countAdded(e)

@@ -203,8 +203,8 @@ func (l *LoaderKeys) hasChangedMind(slot crdt.Slot, e *crdt.Entry, kernel Conten
 		return false
 	}
 	if e.Deleted {
-		isOld := ageOf(e.Version, m.FirstRead.began) >= l.minAge
-		return l.notes.at(slot) == NoteNone && isOld && !Dropped(*e) && m.options.keepsDeletes()
+		isOld := e.Version.Time.Age(m.FirstRead.began) >= l.minAge
+		return l.notes.at(slot) == NoteNone && isOld && !e.IsDrop() && m.options.keepsDeletes()
 	}
 	// A key can be read several times, with the values of several CPUs or copies.
 	wasCurrent := l.notes.at(slot) == NoteCurrent && l.stale.has(slot)
@@ -223,7 +223,7 @@ func (l *LoaderKeys) publish(slot crdt.Slot, e crdt.Entry, kernel Content, now i
 		m.FirstRead.countAdded(e)
 	}
 	m.Numbers.keepNames(slot, kernel)
-	version := m.Stamps.ofUnseen(max(since, madeAt(e.Version)))
+	version := m.Stamps.ofUnseen(max(since, e.Version.Time.MadeAt()))
 	if _, won, _ := m.mergeLocal(crdt.Entry{Key: e.Key, Value: kernel.Value, Version: version}, now); won { // The sizes fit.
 		m.Counters.Local++
 		m.changed(slot, "")

@@ -108,7 +108,7 @@ func (n *Numbers) Renumbered(element Renumbering, since int64) (remove bool) {
 		m.keys.wait(slot, prior) // The entry still has to replace the element. Only the element's fingerprint has changed.
 		return remove
 	}
-	written := madeAt(e.Version)
+	written := e.Version.Time.MadeAt()
 	// Without a record of a write, the only sign that a program has written the element anew is a
 	// time field that is later than the entry's.
 	if element.Row && element.IsEntry && m.Values.later != nil {
@@ -201,7 +201,7 @@ func (n *Numbers) excuses(slot crdt.Slot, why error) (excused, ignorable bool) {
 		return false, false
 	}
 	v := n.m.Store.VersionAt(slot)
-	lacks, inUse, ignorable := n.Names.LacksRow(why, madeAt(v))
+	lacks, inUse, ignorable := n.Names.LacksRow(why, v.Time.MadeAt())
 	if !lacks || !inUse {
 		return lacks, ignorable
 	}
@@ -236,8 +236,8 @@ func (n *Numbers) MayAnnotate(slot crdt.Slot) bool {
 func (n *Numbers) Annotate(slot crdt.Slot, value []byte, now int64) {
 	m := n.m
 	e, _ := m.Store.At(slot)
-	v := crdt.Version{Time: e.Version.Time.Next().Next(), Member: m.member}
-	if isPreexisting(e.Version) {
+	v := crdt.Version{Time: e.Version.Time.Renewal(), Member: m.member}
+	if e.Version.Time.IsPreexisting() {
 		v = m.Conns.Preexisting.next(e.Version)
 	}
 	m.renew(slot, crdt.Entry{Key: e.Key, Value: value}, v, now)

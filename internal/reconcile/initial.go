@@ -51,7 +51,7 @@ func (m *Map) versionOfChange(e crdt.Entry) crdt.Version {
 	if cur, known := m.Store.Get(e.Key); known && !m.isBare(contentOf(cur)) {
 		return m.asZeroing(e.Version)
 	}
-	if e.Version.Time.Logical == 0 {
+	if e.Version.Time.IsExact() {
 		e.Version.Time = e.Version.Time.Next()
 	}
 	return e.Version
@@ -59,7 +59,7 @@ func (m *Map) versionOfChange(e crdt.Entry) crdt.Version {
 
 // asZeroing returns the earliest version from v on that marks a zeroing.
 func (m *Map) asZeroing(v crdt.Version) crdt.Version {
-	if v.Time.Logical == 0 {
+	if v.Time.IsExact() {
 		return v
 	}
 	return m.Stamps.version(v.Time.Wall+1, v.Time)
@@ -68,7 +68,7 @@ func (m *Map) asZeroing(v crdt.Version) crdt.Version {
 // outranksInitial reports whether the received entry e has only initial bytes, is no zeroing, and
 // would replace the replicated bytes of cur. It then gives cur a later version than e.
 func (m *Map) outranksInitial(cur, e crdt.Entry, now int64) bool {
-	onlyInitial := !e.Deleted && e.Version.Time.Logical != 0 && m.isBare(contentOf(e))
+	onlyInitial := !e.Deleted && !e.Version.Time.IsExact() && m.isBare(contentOf(e))
 	if !onlyInitial || m.isBare(contentOf(cur)) || e.Compare(cur) <= 0 {
 		return false
 	}

@@ -364,7 +364,7 @@ func (t *keyTable) reset(which useTime, slot crdt.Slot) {
 	}
 }
 
-// unrank forgets the time by which Cache.recency ranks an entry that is marked as in use (see inUseStep).
+// unrank forgets the time by which Cache.recency ranks an entry that is marked as in use (see crdt.Timestamp.InUse).
 func (t *keyTable) unrank(slot crdt.Slot) { t.reset(rankedAt, slot) }
 
 // position returns a pointer to a key's place in the insertion order of an LRU map, which the caller may modify.

@@ -76,7 +76,7 @@ func (l *List) HasHistory() bool {
 // IsChange reports whether the merge of is over was is more than an expiry, a use, a drop from a cache,
 // or a renewal, which leaves the value as it is except for times that get later.
 func (l *List) IsChange(was, is *crdt.Entry) bool {
-	if was.Version == is.Version || Dropped(*is) {
+	if was.Version == is.Version || is.IsDrop() {
 		return false
 	}
 	if was.Deleted || is.Deleted {
@@ -100,7 +100,7 @@ func (l *List) Digest(e *crdt.Entry) uint32 {
 // owner has ended it, or its writer has just failed. now is a boot time.
 func (l *List) IsRoutine(was, is *crdt.Entry, now int64) bool {
 	deadline := l.values.latest(was.Value)
-	isOver := deadline > madeAt(was.Version) && deadline <= is.Version.Time.Wall
+	isOver := deadline > was.Version.Time.MadeAt() && deadline <= is.Version.Time.Wall
 	if isOver || (is.Deleted && l.options.owned()) {
 		return true
 	}
@@ -113,5 +113,5 @@ func (l *List) IsRoutine(was, is *crdt.Entry, now int64) bool {
 
 // HasExpired reports whether Options.Expire would have deleted an entry by that wall time.
 func (l *List) HasExpired(e *crdt.Entry, wall int64) bool {
-	return l.options.Expire > 0 && ageOf(e.Version, wall) >= l.options.Expire && l.values.latest(e.Value) <= wall
+	return l.options.Expire > 0 && e.Version.Time.Age(wall) >= l.options.Expire && l.values.latest(e.Value) <= wall
 }

@@ -70,7 +70,7 @@ func (l *LRU) wantsRewrite(u *unsettledKey, owner string, kernel, entry Content)
 // for an LRU map.
 func (l *LRU) skipsWrite(slot crdt.Slot) bool {
 	b := &l.m.Backlog
-	if e, _ := b.store.At(slot); !Dropped(e) {
+	if e, _ := b.store.At(slot); !e.IsDrop() {
 		return false
 	}
 	b.retain(slot)
@@ -78,16 +78,11 @@ func (l *LRU) skipsWrite(slot crdt.Slot) bool {
 	return true
 }
 
-// isBackdated reports whether t is the timestamp of a version that marks its entry as in use (see
-// inUseStep). Such a version keeps the wall time of an earlier write. isBackdated applies to maps
-// of every type.
-func (*LRU) isBackdated(t crdt.Timestamp) bool { return saysInUse(t) }
-
 // restored updates the Cache for e, an entry that the agent's earlier run has saved. If e is a drop
 // (see Dropped), it does so in maps of every type.
 func (l *LRU) restored(slot crdt.Slot, e *crdt.Entry) {
 	m := l.m
-	if Dropped(*e) {
+	if e.IsDrop() {
 		l.Cache.noteDrop(*e)
 	} else if !e.Deleted && m.Capacity.lru {
 		l.Cache.noteValue(slot, *e, e.Version.Member == m.member)
@@ -167,7 +162,7 @@ func (l *LRU) readmits(e crdt.Entry) bool {
 	if !full || m.Standby.now {
 		return false
 	}
-	idle := t.Wall != 0 && !saysInUse(t)
+	idle := !t.IsFound() && !t.IsInUse()
 	return idle && !c.leftTo(e.Version.Member)
 }
 

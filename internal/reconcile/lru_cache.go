@@ -34,7 +34,7 @@ import (
 //
 // A version with a new time would win over writes that this member has not received yet. So while
 // it may lack writes of an unreachable member (Peers.Unheard), the new version of a used element
-// keeps its wall time, and only says that the entry is in use: see inUseStep.
+// keeps its wall time, and only says that the entry is in use: see crdt.Timestamp.InUse.
 //
 // HAZARD: the kernel also spares elements that were used long ago, in up to half of the map. They get
 // new versions, too. These win over a write that another host makes before a partition is noticed.
@@ -50,9 +50,6 @@ const (
 	// entries get more attempts, so that they are written last and remain if the map cannot hold
 	// all rewritten entries.
 	rewrites, recentRewrites = 1, 3
-	// Logical times above inUseFrom are reserved for versions that mark an entry as in use and
-	// stand for no write (see inUseStep). No clock counts that far.
-	inUseFrom = 1 << 31
 	// A map still counts as large enough if it is smaller than that of another member by
 	// 1/sizeTolerance of that size.
 	sizeTolerance = 20
@@ -125,20 +122,6 @@ const (
 	staysOut // the element is not written again until its entry gets a new version
 )
 
-// inUseStep returns the timestamp that follows t and only says that the entry is in use. It loses
-// to each write that was made since t.
-func inUseStep(t crdt.Timestamp) crdt.Timestamp {
-	if t.Wall == 0 { // A version without a wall time, that of a pre-existing element, uses its logical time for another purpose.
-		t = crdt.Timestamp{Wall: 1}
-	}
-	t.Logical = max(t.Logical, inUseFrom)
-	return t.Next()
-}
-
-// saysInUse reports whether a timestamp only marks its entry as in use, and stands for no write.
-// inUseStep makes such timestamps.
-func saysInUse(t crdt.Timestamp) bool { return t.Wall != 0 && t.Logical > inUseFrom }
-
 // recency returns a number that orders entries from old to new, as their versions do. A version
 // that only marks its entry as in use has an old wall time, so it counts as the newest entry at the
 // moment at which this member first ranks it.
@@ -146,7 +129,7 @@ func saysInUse(t crdt.Timestamp) bool { return t.Wall != 0 && t.Logical > inUseF
 // The entries that one host had before its agent ran share a version, so their keys decide, in the
 // same way on all members. Their recency is negative.
 func (c *Cache) recency(slot crdt.Slot, e crdt.Entry) int64 {
-	if saysInUse(e.Version.Time) {
+	if e.Version.Time.IsInUse() {
 		if c.keys.last(rankedAt, slot) == 0 {
 			c.keys.advance(rankedAt, slot, c.newest)
 		}
@@ -171,7 +154,7 @@ func (c *Cache) SetPeers(p Peers) {
 func (c *Cache) changed(slot crdt.Slot, e crdt.Entry, own bool) {
 	c.changes++
 	switch {
-	case Dropped(e):
+	case e.IsDrop():
 		c.noteDrop(e)
 	case e.Deleted:
 		c.vacated(slot)
@@ -545,7 +528,7 @@ func (l *LRU) reviewEvicted(slot crdt.Slot, e crdt.Entry, now int64) {
 		fits := rank < limit-limit/10
 		retriesRecent := recent && p.rewrites < recentRewrites
 		wanted := retriesRecent || (fits && p.rewrites < rewrites)
-		if wanted && e.Version.Time.Wall != 0 && c.outOfOrder(p, rank) {
+		if wanted && !e.Version.Time.IsFound() && c.outOfOrder(p, rank) {
 			p.rewrites++
 			m.keys.unset(slot, flagEvicted)
 			m.Unsettled.add(e.Key, now) // a lookup comes first: a program may have inserted the key since
@@ -604,7 +587,7 @@ func (l *LRU) renewUsed(slots []crdt.Slot, now int64) {
 		case c.peers.Unheard:
 			// The renewal keeps the entry's time, so that it wins over no write on the other side
 			// of a partition.
-			m.renew(slot, e, crdt.Version{Time: inUseStep(e.Version.Time), Member: m.member}, now)
+			m.renew(slot, e, crdt.Version{Time: e.Version.Time.InUse(), Member: m.member}, now)
 		default:
 			m.renew(slot, e, m.Stamps.version(wall, e.Version.Time), now)
 		}

@@ -111,7 +111,7 @@ func TestForgottenDrop(t *testing.T) {
 	now := agingStart + int64(time.Second)
 	m.Store.Progress().Update("self", now, now, nil, time.Hour, false)
 	old := crdt.Entry{Key: number(0), Value: number(0), Version: crdt.Version{Time: crdt.Timestamp{Wall: agingStart}, Member: "self"}}
-	if _, _, err := m.Receive(old, "other", false, now); !errors.Is(err, crdt.ErrDeleted) || !Dropped(m.LRU.TombstoneFor(old, now)) {
+	if _, _, err := m.Receive(old, "other", false, now); !errors.Is(err, crdt.ErrDeleted) || !m.LRU.TombstoneFor(old, now).IsDrop() {
 		t.Errorf("%v, answered by %+v", err, m.LRU.TombstoneFor(old, now))
 	}
 }
@@ -137,7 +137,7 @@ func TestUseUndoesDrop(t *testing.T) {
 	m.Values.SetNormal(func(dst, v []byte) []byte { return append(dst, v...) }, func(dst, v []byte) []byte { return append(dst, v[:7]...) },
 		laterBy(agingStart, int64(time.Second)))
 	e := remoteEntry(1, agingStart)
-	for _, e := range []crdt.Entry{e, dropOf(e)} {
+	for _, e := range []crdt.Entry{e, e.Drop()} {
 		if _, won, err := m.Receive(e, "other", false, agingStart); !won {
 			t.Fatal(err)
 		}
@@ -180,7 +180,7 @@ func TestDroppedEntriesComeBack(t *testing.T) {
 	m, _ := overflow(100, 400)
 	now := agingStart + int64(time.Second)
 	old, inUse := remoteEntry(4711, agingStart+1), remoteEntry(4712, agingStart+1)
-	inUse.Version.Time = inUseStep(inUse.Version.Time)
+	inUse.Version.Time = inUse.Version.Time.InUse()
 	for _, e := range []crdt.Entry{old, inUse} {
 		if _, won, err := m.Receive(e, "other", false, now); !won {
 			t.Fatal(err)
@@ -203,10 +203,10 @@ func TestUncollectedDrop(t *testing.T) {
 	m.LRU.drop(old, now)
 	m.spread()
 	m.Store.RaiseFloor(old.Version.Time.Wall, m.Busy)
-	if cur, _ := m.Store.Get(old.Key); !Dropped(cur) {
+	if cur, _ := m.Store.Get(old.Key); !cur.IsDrop() {
 		t.Fatalf("the store has %+v, want the drop", cur)
 	}
-	if _, _, err := m.Receive(old, "other", false, now); !errors.Is(err, crdt.ErrDeleted) || !Dropped(m.LRU.TombstoneFor(old, now)) {
+	if _, _, err := m.Receive(old, "other", false, now); !errors.Is(err, crdt.ErrDeleted) || !m.LRU.TombstoneFor(old, now).IsDrop() {
 		t.Errorf("%v, answered by %+v", err, m.LRU.TombstoneFor(old, now))
 	}
 }

@@ -4,7 +4,7 @@ import "github.com/mapgossip/mapgossip/crdt"
 
 // Once every LRU map has evicted a key, no program will ever delete its entry, and the store would
 // grow without bound. So members drop the oldest entries from their stores, whoever wrote them. A
-// drop is a tombstone with the time of the entry and the member name dropMember: all members make
+// drop is a tombstone with the time of the entry and a reserved member name: all members make
 // the same one, and every later write wins over it.
 //
 // A drop is never written to a kernel map. An element that is still there is called retained. Its
@@ -12,21 +12,9 @@ import "github.com/mapgossip/mapgossip/crdt"
 // the kernel evicts the element, a program changes it, or it turns out to be in use (lru_cache.go,
 // conn_age.go).
 
-// dropMember is the member name in the version of a drop. It is not a valid member ID, and sorts
-// after all valid ones.
-const dropMember = "~dropped"
-
 // dropLimit is how many entries one ranking pass drops at most, and how many it renews. That takes
 // some 20 ms.
 const dropLimit = 64 << 10
-
-// Dropped reports whether e is a drop: a tombstone that leaves the key's elements in the kernel maps.
-func Dropped(e crdt.Entry) bool { return e.Deleted && e.Version.Member == dropMember }
-
-// dropOf returns the drop for an entry. The result shares the memory of the key.
-func dropOf(e crdt.Entry) crdt.Entry {
-	return crdt.Entry{Key: e.Key, Deleted: true, Version: crdt.Version{Time: e.Version.Time, Member: dropMember}}
-}
 
 // Capacity returns max_entries of the largest map of any member. The store stays below twice as
 // many entries.
@@ -77,7 +65,7 @@ func (c *Cache) leftTo(member string) bool { return c.Owns != nil && c.Owns(memb
 // drop replaces an entry of the store by its drop.
 func (l *LRU) drop(e crdt.Entry, now int64) {
 	m := l.m
-	slot, won, _ := l.mergeDrop(dropOf(e), "", now)
+	slot, won, _ := l.mergeDrop(e.Drop(), "", now)
 	if won {
 		m.out.Unrecorded = append(m.out.Unrecorded, slot)
 	}
@@ -108,7 +96,7 @@ func (l *LRU) undoDrop(slot crdt.Slot, key []byte, now int64) {
 // has merged the drop e.
 func (c *Cache) noteDrop(e crdt.Entry) {
 	c.horizon = max(c.horizon, e.Version.Time.Wall, 1)
-	c.dropped = max(c.dropped, madeAt(e.Version))
+	c.dropped = max(c.dropped, e.Version.Time.MadeAt())
 	c.store.Progress().NoteDrop(max(e.Version.Time.Wall, 1))
 }
 
@@ -145,7 +133,7 @@ func (l *LRU) TombstoneFor(e crdt.Entry, wall int64) crdt.Entry {
 	tombstone := l.m.Stamps.TombstoneFor(e, wall)
 	if l.Cache.mayHaveDropped(e) {
 		e.Key = tombstone.Key
-		return dropOf(e)
+		return e.Drop()
 	}
 	return tombstone
 }

@@ -127,7 +127,7 @@ func (p *Past) SetLoaderNote(slot crdt.Slot, n LoaderNote) { p.loader.set(slot, 
 // would collect at once. The journal of a busy map has more such tombstones than the store ever held
 // at one time, and the store would not release the memory that they took.
 func IsObsolete(e crdt.Entry, s Standing, floor int64) bool {
-	return !s.isUnwritten() && e.Deleted && !Dropped(e) && floor > 0 && e.Version.Time.Wall <= floor
+	return !s.isUnwritten() && e.Deleted && !e.IsDrop() && floor > 0 && e.Version.Time.Wall <= floor
 }
 
 // Open returns the Map that continues a Past, and takes over its memory. The kernel map needs a first

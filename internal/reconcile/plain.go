@@ -126,7 +126,7 @@ func (m *Map) ReceivePlain(entries []crdt.Entry, from string, joining bool, wall
 func (m *Map) receivePlain(e *crdt.Entry, at crdt.Spot, from string, joining bool, wall int64) bool {
 	// Receive must handle a pre-existing element that may conflict with the key's entry, and an
 	// entry that may have been deleted.
-	if at.Known && isPreexisting(e.Version) {
+	if at.Known && e.Version.Time.IsPreexisting() {
 		return false
 	}
 	mayBeDeleted := m.Store.MayRefuse(e.Version) || (joining && m.mayHaveMissedDelete(e, from))
@@ -183,7 +183,7 @@ func (m *Map) writtenPlain(slot crdt.Slot, op *mapwatch.Op, start, end, wall int
 	if op.Delete && fingerprint(cell&^allFlags) != absence {
 		m.Backlog.gainCapacity(1)
 	}
-	if v := m.Store.VersionAt(slot); v.Member != m.member && !m.LRU.isBackdated(v.Time) {
+	if v := m.Store.VersionAt(slot); v.Member != m.member && !v.Time.IsInUse() {
 		m.Lags.arrived(v.Time.Wall, wall)
 	}
 	m.keys.applied(slot, lastApply{Content{!op.Delete, op.Value}.fingerprint(m.Values.seed), start, end})

@@ -185,7 +185,7 @@ func (s *twinStory) entries(store *crdt.Store) (entries []crdt.Entry) {
 		case 2:
 			e.Version.Time.Wall = 0
 		case 9:
-			e.Version.Time.Logical = preexistingFrom
+			e.Version.Time = crdt.PreexistingAt(e.Version.Time.Wall)
 		case 3:
 			e.Version.Time.Wall += int64(2 * time.Hour)
 		case 4:
@@ -198,7 +198,7 @@ func (s *twinStory) entries(store *crdt.Store) (entries []crdt.Entry) {
 			}
 		case 8:
 			if known {
-				e.Version = byProxy(cur.Version)
+				e.Version = cur.Version.ByProxy()
 			}
 		}
 		entries = append(entries, e)

@@ -9,7 +9,7 @@ import "github.com/mapgossip/mapgossip/crdt"
 // element if it got the present time.
 func (m *Map) Reveal(key, value []byte, by crdt.Version, now int64) {
 	switch _, known := m.Store.Find(key); {
-	case !isPreexisting(by) && (known || !isRecalled(by)):
+	case !by.Time.IsPreexisting() && (known || !by.Time.IsRecalled()):
 		m.Unsettled.again(key, now)
 		m.Unsettled.touch(key, now, now) // A standby replicates only recorded changes, so simulate a record.
 	case !known && m.options.Updates == FateSpread:

@@ -140,7 +140,7 @@ func (m *Map) Written(start, end, wall int64) {
 		m.Backlog.took(slot, op.Key)
 		v := m.Store.VersionAt(slot)
 		fresh := m.keys.is(slot, flagFresh)
-		isBackdated := onlyUsed || m.LRU.isBackdated(v.Time) || (op.Delete && m.Conns.backdatesDeletes())
+		isBackdated := onlyUsed || v.Time.IsInUse() || (op.Delete && m.Conns.backdatesDeletes())
 		if fresh && v.Member != m.member && !isBackdated {
 			m.Lags.arrived(v.Time.Wall, wall)
 		}

@@ -14,7 +14,7 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 	if m.totals != nil { // This Map stores the entries of a Counts, which no kernel map gets.
 		return m.totals.receive(e, from)
 	}
-	if m.Capacity.lru && Dropped(e) {
+	if m.Capacity.lru && e.IsDrop() {
 		return m.LRU.mergeDrop(e, from, now)
 	}
 	slot, known := m.Store.Find(e.Key)
@@ -178,6 +178,6 @@ func (m *Map) queueReceived(r *receipt, slot crdt.Slot, e *crdt.Entry, v verdict
 // mayHaveMissedDelete reports whether e is a pre-existing element of its sender, from, whose key
 // the members may have deleted. They may have collected the tombstone before that sender got it.
 func (m *Map) mayHaveMissedDelete(e *crdt.Entry, from string) bool {
-	hasUnknownAge := e.Version.Time.Wall == 0 // Only a pre-existing element has no wall time.
+	hasUnknownAge := e.Version.Time.IsFound() // Only a pre-existing element has no wall time.
 	return hasUnknownAge && e.Version.Member == from && m.Store.Progress().MissedDeletes(from)
 }

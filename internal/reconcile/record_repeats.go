@@ -31,5 +31,5 @@ func (m *Map) rewrites(slot crdt.Slot, got Content) bool {
 // made the entry in slot.
 func (m *Map) repeats(slot crdt.Slot, got Content, wall int64) bool {
 	rewritesAgain := m.rewritten.has(slot) && !m.keys.waits(slot) && m.rewrites(slot, got)
-	return rewritesAgain && ageOf(m.Store.VersionAt(slot), wall).Abs() < repeatWindow
+	return rewritesAgain && m.Store.VersionAt(slot).Time.Age(wall).Abs() < repeatWindow
 }

@@ -148,7 +148,7 @@ func (m *Map) resumeStanding(slot crdt.Slot, e *crdt.Entry) {
 	if r.isBehind() && r.behind.TookOver {
 		s.Waiting = false
 	}
-	if Dropped(*e) {
+	if e.IsDrop() {
 		// The entry was dropped from the store to save memory, and its element stayed in the kernel map. The element's content
 		// must not count as a new change.
 		s.Waiting = s.Waiting || s.Outlived

@@ -95,7 +95,7 @@ func (s *Stamps) ofReplay(c Content, wall int64, after crdt.Timestamp) crdt.Vers
 	if t.Compare(s.watermark) <= 0 {
 		return s.ofChange(c, wall, after)
 	}
-	backdatedDelete := !c.Present && (s.options.connects() || isPreexisting(crdt.Version{Time: after}))
+	backdatedDelete := !c.Present && (s.options.connects() || after.IsPreexisting())
 	if backdatedDelete {
 		return s.ofChange(c, wall, after)
 	}

@@ -40,7 +40,7 @@ func TestObsoleteTombstones(t *testing.T) {
 		"above the floor": {4, "other", Standing{}, false},
 		"refused":         {5, "other", Standing{Waiting: true}, false},
 		"being written":   {5, "other", Standing{Older: []Content{{Present: true}}}, false},
-		"a drop":          {5, dropMember, Standing{}, false},
+		"a drop":          {5, crdt.Entry{}.Drop().Version.Member, Standing{}, false},
 	} {
 		e := crdt.Entry{Key: make([]byte, benchKey), Deleted: true, Version: crdt.Version{Time: crdt.Timestamp{Wall: 5}, Member: c.member}}
 		if got := IsObsolete(e, c.standing, c.floor); got != c.obsolete {

@@ -50,7 +50,7 @@ func (b *Behind) completeUntil(member string) int64 {
 // WouldExpire reports whether a saved entry is old enough to expire at once. Its element may still
 // be in use, because the disk may have missed the entry's later versions. b may be nil.
 func (b *Behind) WouldExpire(e crdt.Entry, expire time.Duration) bool {
-	return b != nil && !e.Deleted && expire > 0 && ageOf(e.Version, b.Now) >= expire
+	return b != nil && !e.Deleted && expire > 0 && e.Version.Time.Age(b.Now) >= expire
 }
 
 // noteUndated handles a difference between the kernel map and the saved state, until the first scan
@@ -69,7 +69,7 @@ func (m *Map) noteUndated(key []byte, u *unsettledKey, kernel Content) {
 	case m.restored.isBehind(), m.restored.watched == 0, showsUse, !m.options.keepsDeletes():
 		return
 	case known && m.keys.hadEntry(slot):
-		v = m.Stamps.ofUnseen(max(m.restored.watched, madeAt(m.Store.VersionAt(slot))))
+		v = m.Stamps.ofUnseen(max(m.restored.watched, m.Store.VersionAt(slot).Time.MadeAt()))
 	default:
 		v = m.Stamps.ofUnseen(m.restored.watched)
 	}
@@ -80,7 +80,7 @@ func (m *Map) noteUndated(key []byte, u *unsettledKey, kernel Content) {
 // versionIfBehind returns the version of an element that differs from a saved entry that may be outdated.
 func (m *Map) versionIfBehind(saved crdt.Version, kernel Content) crdt.Version {
 	b := m.restored.behind
-	t := crdt.Timestamp{Wall: max(b.completeUntil(m.member)+1, madeAt(saved))}
+	t := crdt.Timestamp{Wall: max(b.completeUntil(m.member)+1, saved.Time.MadeAt())}
 	if m.options.Refresh > 0 && kernel.Present {
 		// Give the change the time of the element's last packet, so that an element in use does not
 		// expire early. Subtract Options.Refresh, so that an element that was merely replicated

@@ -1,8 +1,6 @@
 package reconcile
 
 import (
-	"time"
-
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
@@ -37,7 +35,7 @@ func (s *Stamps) SetImportTime(t crdt.Timestamp) { s.importTime = t }
 // imported returns the version of an element that the first scan has read and for which the store has no entry.
 func (s *Stamps) imported() crdt.Version {
 	t := s.importTime
-	if t.Wall != 0 {
+	if !t.IsFound() {
 		t = s.Stamp(t.Wall, crdt.Timestamp{}) // The time must be later than the watermark that this member has announced.
 	}
 	return crdt.Version{Time: t, Member: s.member}
@@ -72,15 +70,3 @@ func (s *Stamps) ofChange(c Content, wall int64, after crdt.Timestamp) crdt.Vers
 func (s *Stamps) ofUnseen(since int64) crdt.Version {
 	return crdt.Version{Time: crdt.Timestamp{Wall: max(since, s.progress.Floor()) + 1}, Member: s.member}
 }
-
-// madeAt returns the wall time at which an entry got its version. The version of an element from before the agent ran may have no
-// wall time. madeAt then returns when the agent that found the element began to watch its kernel map.
-func madeAt(v crdt.Version) int64 {
-	if start, found := v.Time.FoundAt(); found {
-		return start
-	}
-	return v.Time.Wall
-}
-
-// ageOf returns how old a version is at the wall time wall.
-func ageOf(v crdt.Version, wall int64) time.Duration { return time.Duration(wall - madeAt(v)) }

@@ -78,7 +78,7 @@ func (s *Standby) IsRelease(e crdt.Entry, from string) bool {
 // hasReleased reports whether this host has passed e to the incoming host of a handover (Release),
 // in this run or an earlier one.
 func (s *Standby) hasReleased(e crdt.Entry) bool {
-	return e.Version.Member == s.successor && e.Version.Time.Logical > 1 && !isPreexisting(e.Version)
+	return e.Version.Member == s.successor && e.Version.Time.IsRenewal() && !e.Version.Time.IsPreexisting()
 }
 
 // isTransferred reports whether a connection got the version v because a handover changed its
@@ -86,8 +86,8 @@ func (s *Standby) hasReleased(e crdt.Entry) bool {
 // makes versions that look the same.
 func (m *Map) isTransferred(v crdt.Version) bool {
 	parentsOfPair := m.options.Pair && m.options.IdleTimeout > 0 && m.options.Kept == 0
-	madeByAgent := parentsOfPair && v.Time.Logical > 1
-	return madeByAgent && !isPreexisting(v) && !isRecalled(v)
+	madeByAgent := parentsOfPair && v.Time.IsRenewal()
+	return madeByAgent && !v.Time.IsPreexisting() && !v.Time.IsRecalled()
 }
 
 // Transfer is a walk over all entries of a map that gives them another owner, or deletes them. The
@@ -149,10 +149,10 @@ func (t *Transfer) end(e crdt.Entry, now, wall int64) {
 // over e, so that any write that is still on its way wins over it. A pre-existing entry gets the
 // present time instead.
 func (s *Stamps) ofTransfer(e crdt.Entry, owner string, wall int64) crdt.Version {
-	if isPreexisting(e.Version) {
+	if e.Version.Time.IsPreexisting() {
 		return crdt.Version{Time: s.Stamp(wall, e.Version.Time), Member: owner}
 	}
-	return crdt.Version{Time: e.Version.Time.Next().Next(), Member: owner}
+	return crdt.Version{Time: e.Version.Time.Renewal(), Member: owner}
 }
 
 // Step does the next part of the Transfer, and returns true when all is done. now and wall are the

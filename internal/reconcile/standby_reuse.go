@@ -162,7 +162,7 @@ func (c *linkCount) begin(m *Map, links Links) (pass, uint32) {
 func (c *linkCount) supersedes(e crdt.Entry, links Links, round uint32, booted int64) bool {
 	for to, key := range links(e) {
 		if slot, known := to.Store.Find(key); known && round > 1 && c.kept[to].isExclusive(slot, round) {
-			if at := to.keys.last(rewrittenAt, slot); at != 0 && madeAt(e.Version) < booted+at {
+			if at := to.keys.last(rewrittenAt, slot); at != 0 && e.Version.Time.MadeAt() < booted+at {
 				return true
 			}
 		}

@@ -50,7 +50,7 @@ func (u *Undo) Review(m *Map, _ Links) *Transfer {
 	u.inconclusive = u.inconclusive || s.linkCount.showsFlush()
 	t.passes = []pass{func(_ crdt.Slot, e crdt.Entry, _, _ int64) {
 		if !u.inconclusive && e.Version.Member == s.successor {
-			usedBySuccessor := !s.hasReleased(e) && !isPreexisting(e.Version)
+			usedBySuccessor := !s.hasReleased(e) && !e.Version.Time.IsPreexisting()
 			u.inconclusive = usedBySuccessor
 		}
 	}}

@@ -155,12 +155,12 @@ func (m *Map) SnapshotStanding(slot crdt.Slot, e crdt.Entry, imported bool) Stan
 	switch {
 	case imported:
 		s = m.liveStanding(slot, e)
-	case m.restored.mayBeUnwritten(slot) && !Dropped(e):
+	case m.restored.mayBeUnwritten(slot) && !e.IsDrop():
 		s = m.restored.keys.at(slot)
 	default:
 		// Every entry may wait until the first scan, which is not worth saving. A tombstone that only
 		// trims an LRU map's store leaves the element in the kernel map.
-		s = Standing{Waiting: m.keys.is(slot, flagFailed), Outlived: Dropped(e)}
+		s = Standing{Waiting: m.keys.is(slot, flagFailed), Outlived: e.IsDrop()}
 	}
 	// A snapshot can fail, so a plain Standing in it does not take an entry out of the set.
 	if !s.isPlain() {

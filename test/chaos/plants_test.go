@@ -140,7 +140,7 @@ var chaosPlants = []chaosPlant{
 	{
 		name:  "the use of an element says nothing about those that it refers to",
 		file:  "../../internal/reconcile/conn_links.go",
-		old:   "usedAt := now - max(int64(ageOf(by, wall)), 0)",
+		old:   "usedAt := now - max(int64(by.Time.Age(wall)), 0)",
 		new:   "usedAt := int64(0)",
 		story: "forgotten-while-in-use.txt",
 		rule:  "flow left",

@@ -169,7 +169,7 @@ func (u *undo) pass(ctx context.Context, dryRun bool) error {
 func (u *undo) restore(it Iteration, i int) {
 	key, value := u.list.key(i), u.list.valueAt(i)
 	present, known := it.State.Store.Get(key)
-	isLater := known && !u.selection.Has(present.Version) && !reconcile.Dropped(present) // A tombstone may have been collected.
+	isLater := known && !u.selection.Has(present.Version) && !present.IsDrop() // A tombstone may have been collected.
 	if u.runs[i].ended || isLater {
 		u.later++
 		return

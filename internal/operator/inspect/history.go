@@ -25,7 +25,7 @@ func (l Lookup) History(ctx context.Context, files *history.Files) (status.Histo
 	p := l.printer()
 	var entries []crdt.Entry
 	add := func(e crdt.Entry) {
-		if e.Version.Member == "" || reconcile.Dropped(e) {
+		if e.Version.Member == "" || e.IsDrop() {
 			return
 		}
 		e.Key = l.Key

@@ -249,7 +249,7 @@ func (k *linkFollower) follow(u use, wall, now int64) {
 			}
 			// The dependent may be in the kernel map already. Search looks it up now; otherwise it,
 			// and whatever it links to, would stay unknown until the next scan of its map.
-			travels := to.view.IdleTimeout > 0 && reconcile.ShowsUse(u.by)
+			travels := to.view.IdleTimeout > 0 && !u.by.Time.IsPreexisting()
 			missing := !there && to.view.Stage == feature.Live
 			if missing && (travels || delaysDependents(to.view, m)) {
 				to.view.State.Search(key, now)

@@ -175,7 +175,7 @@ func (r *references) note(to *feature.Map, ref reference) {
 	if e, known := ref.of.view.State.Store.At(ref.slot); known && !e.Deleted {
 		key, _ := hostmap.Refer(ref.of.links[ref.link].Key, ref.of.view.Kernel, e, to.Kernel)
 		is = string(key)
-		usedElsewhere := is != "" && e.Version.Member != r.self && reconcile.ShowsUse(e.Version)
+		usedElsewhere := is != "" && e.Version.Member != r.self && !e.Version.Time.IsPreexisting()
 		if usedElsewhere && !r.adopted[is] {
 			r.adopted[is] = true
 			r.due = append(r.due, is)

@@ -6,7 +6,6 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/hostmap/scan"
-	"github.com/mapgossip/mapgossip/internal/reconcile"
 	"github.com/mapgossip/mapgossip/internal/sched/loop"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
@@ -48,7 +47,7 @@ func (s sweeper) sweep(ctx context.Context, m *feature.Map, _ int64) {
 					var left []mapwatch.Op
 					for i := range c.Len {
 						e, known := m.State.Store.Get(c.Key(i))
-						hasEntry := known && !reconcile.Dropped(e)
+						hasEntry := known && !e.IsDrop()
 						deleted := hasEntry && e.Deleted
 						wouldStay := !hasEntry && !evicts
 						if deleted || wouldStay {
