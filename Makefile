@@ -133,9 +133,9 @@ test-chaos:
 	MAPGOSSIP_CHAOS=32 $(GOTEST) -run '^Test(Twins|TwinsBestEffort|TwinMoves|NumberedTwin|Returns)$$' ./test/chaos
 
 # The race detector makes tests take five times as long, so only the soak runs the long ones with it.
-# Package reconcile has no goroutines.
+# The engine and its policies have no goroutines.
 test-race:
-	$(RACETEST) -short ./node/... ./test/sim ./test/simnet ./gossip/... ./mapwatch ./mapwatch/internal/... ./api $$($(GO) list ./internal/... | grep -v /reconcile$$)
+	$(RACETEST) -short ./node/... ./test/sim ./test/simnet ./gossip/... ./mapwatch ./mapwatch/internal/... ./api $$($(GO) list ./internal/... | grep -vE '/internal/(engine|conn|counter|restore|reconcile)(/|$$)')
 
 test-hooks: # every test of the hooks, in two guests of one core each; test/cmd/kernels/suite.go says of which ones only a sample
 	$(GO) run ./test/cmd/kernels -suites gate -kernels 6.12 -preempt full
@@ -152,7 +152,7 @@ test-combinations: # a sample of soak-combinations
 	$(COMBINATIONS) -run '^TestSample$$'
 
 explore: ## every interleaving that can befall a key, over the real code (20 to 30 minutes of two CPUs)
-	MAPGOSSIP_EXPLORE=1 $(GO) test -count=1 -timeout 12h -v -run '^TestExplore' ./internal/reconcile
+	MAPGOSSIP_EXPLORE=1 $(GO) test -count=1 -timeout 12h -v -run '^TestExplore' ./internal/engine ./internal/conn
 
 incidents: ## five things go wrong on three hosts, and are found by status and metrics; writes docs/incidents.md
 	MAPGOSSIP_LAB=guests MAPGOSSIP_TRANSCRIPT=$(CURDIR)/docs/incidents.md $(GOTEST) -tags e2e -run '^TestIncidents$$' ./test/e2e

@@ -309,7 +309,7 @@ const prefetchKeys = 64
 // It returns the slots that it has read, so that the caller can load what it keeps
 // beside them. Rarely, one is of another key. They are valid until the next call.
 func (s *Store) Prefetch(keys [][]byte) []Slot {
-	s.likely, s.prefetchedAt = s.likely[:0], s.prefetchedAt[:0]
+	s.likely = s.likely[:0]
 	var buckets [prefetchKeys]*bucket
 	var tags [prefetchKeys]uint32
 	var sums [prefetchKeys]*uint64
@@ -322,7 +322,6 @@ func (s *Store) Prefetch(keys [][]byte) []Slot {
 			at, tag := s.place(key)
 			buckets[i], tags[i] = &s.buckets[at], tag
 			sums[i] = s.part(at, tag)
-			s.prefetchedAt = append(s.prefetchedAt, place{uint32(at), tag})
 		}
 		for i, b := range buckets[:n] {
 			read += byte(b.cell(b.first(tags[i]))) + byte(*sums[i])

@@ -83,14 +83,14 @@ func TestShortDoubtKeepsProofs(t *testing.T) {
 
 func TestNeighboursProofIsAdoptedOnlyIfNewer(t *testing.T) {
 	for name, test := range map[string]struct {
-		before evidence
+		before syncFacts
 		want   int64
 	}{
-		"no objection":      {evidence{equal: map[string]proof{}}, 10},
-		"a newer own proof": {evidence{equal: map[string]proof{"flows": {at: 20}}}, 20},
-		"a later return":    {evidence{arrived: 20, equal: map[string]proof{}}, 0},
-		"a later doubt":     {evidence{equal: map[string]proof{"flows": {doubted: 20}}}, 0},
-		"a later failure":   {evidence{equal: map[string]proof{"flows": {refuted: 20}}}, 0},
+		"no objection":      {syncFacts{equal: map[string]proof{}}, 10},
+		"a newer own proof": {syncFacts{equal: map[string]proof{"flows": {at: 20}}}, 20},
+		"a later return":    {syncFacts{arrived: 20, equal: map[string]proof{}}, 0},
+		"a later doubt":     {syncFacts{equal: map[string]proof{"flows": {doubted: 20}}}, 0},
+		"a later failure":   {syncFacts{equal: map[string]proof{"flows": {refuted: 20}}}, 0},
 	} {
 		if test.before.adopt("flows", 10); test.before.equal["flows"].at != test.want {
 			t.Errorf("after %s, the proof has the time %d, want %d", name, test.before.equal["flows"].at, test.want)

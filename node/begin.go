@@ -7,10 +7,12 @@ import (
 	"slices"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/counter"
 	"github.com/mapgossip/mapgossip/internal/field/outline"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/reconcile"
+	"github.com/mapgossip/mapgossip/internal/restore"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
@@ -71,7 +73,7 @@ func (bd *binder) begin(b *binding, p *past, kernel hostmap.Map) {
 // openState makes the reconcile.Map of b from the entries of p, and from b.was.
 func (bd *binder) openState(b *binding, p *past) {
 	was := b.was
-	how := reconcile.Opening{Closed: b.Kernel == nil, Proved: was.Boot != "", Was: was.Policies, Moved: b.Translation().WrittenEarlier()}
+	how := restore.Opening{Closed: b.Kernel == nil, Proved: was.Boot != "", Was: was.Policies, Moved: b.Translation().WrittenEarlier()}
 	how.TombstoneMinAge, how.MaxLasting = bd.minAge, bd.maxLasting
 	if !how.Closed { // The agent may write to the kernel map from now on.
 		how.Fresh, was.fresh = was.fresh, false
@@ -86,7 +88,7 @@ func (bd *binder) openState(b *binding, p *past) {
 	b.KeyInHostOrder = bd.maps.verdicts[b.Name].isInHostOrder()
 	state.NearConnections = bd.maps.configured.HasConnectionTable()
 	b.State = state
-	was.Policies = was.Policies.Then(state.Policies())
+	was.Policies = was.Policies.Then(restore.PoliciesOf(&state.Options))
 	now := bd.clock.now()
 	wall := bd.clock.wall(now)
 	if p.entries.Store == nil {
@@ -98,13 +100,13 @@ func (bd *binder) openState(b *binding, p *past) {
 		state.Conns.Stale.SetPinned(b.Kernel.PinnedAt())
 	}
 
-	state.FirstRead.Begin(wall)
-	state.FirstRead.ResumePending(was.Unstamped)
-	state.FirstRead.Expect(was.Conversion.Converted)
+	state.Start.FirstRead.Begin(wall)
+	state.Start.FirstRead.ResumePending(was.Unstamped)
+	state.Start.FirstRead.Expect(was.Conversion.Converted)
 	if was.KeptKeys && !keepsKeys(b.MapConfig) {
-		state.FirstRead.Release()
+		state.Start.FirstRead.Release()
 	}
-	state.Stamps.SetImportTime(bd.importTime(b, wall))
+	state.ImportTime = bd.importTime(b, wall)
 
 	switch was.ShowedUse {
 	case option.ActivityOptions(b.MapConfig):
@@ -131,10 +133,10 @@ func (bd *binder) importTime(b *binding, wall int64) crdt.Timestamp {
 	if bd.cluster == nil || b.Kernel == nil || b.was.Boot != "" || b.wasStandby {
 		return crdt.Found(wall)
 	}
-	if filled, _ := bd.cluster.Filled(b.Name); !filled || b.State.FirstRead.Isolated() {
+	if filled, _ := bd.cluster.Filled(b.Name); !filled || b.State.Start.FirstRead.Isolated() {
 		return crdt.Found(wall)
 	}
-	return b.State.Stamps.Stamp(wall, crdt.Timestamp{})
+	return b.State.Stamps.Version(wall, crdt.Timestamp{}).Time
 }
 
 // resumeCounts gives b the counts of p, and states where the numbers in the kernel map come from.
@@ -145,8 +147,8 @@ func (bd *binder) resumeCounts(b *binding, p *past, sameMap bool) {
 	}
 	if p.counts != nil {
 		c.sums, c.known, c.checksInherited = p.counts.sums, p.counts.known, p.counts.inherited
-		c.store.State, c.store.entries = c.sums.Map, p.counts.entries
-		bd.resumeProgress(c.store)
+		c.entries = p.counts.entries
+		bd.resumeProgress(c)
 	}
 	c.detachedAt = p.DetachedAt
 	awaitedKernelMap := p.ID == 0 && p.Provenance != nil
@@ -154,7 +156,7 @@ func (bd *binder) resumeCounts(b *binding, p *past, sameMap bool) {
 	case p.entries.Store == nil && p.counts == nil:
 		if t.KeepsNotes() {
 			noted, hasNotes := t.Noted()
-			c.sums.SetProvenanceByNotes(noted, hasNotes || bd.mayHaveCopies(b), reconcile.Loader(b.Loader))
+			c.sums.SetProvenanceByNotes(noted, hasNotes || bd.mayHaveCopies(b), counter.Loader(b.Loader))
 		}
 	case !sameMap && !awaitedKernelMap:
 		c.sums.Replaced()
@@ -172,7 +174,7 @@ func (bd *binder) resumeCounts(b *binding, p *past, sameMap bool) {
 func (bd *binder) end(b *binding) *past {
 	bd.carryOut(b)
 	p := bd.describe(b)
-	p.entries = b.State.Close()
+	p.entries = b.State.Start.Close()
 	p.refills = b.refills && b.scan.LastScan.IsZero()
 	return p
 }
@@ -203,14 +205,14 @@ func (bd *binder) describe(b *binding) *past {
 	p.Target, p.Entries, p.ClosedAt = b.Target, new(b.entries), 0
 	p.Progress = state.Store.Progress().Report()
 	p.Standby = state.Standby.From()
-	p.LoaderSeen = state.Loader.Seen()
-	p.Unstamped = state.FirstRead.Pending()
+	p.LoaderSeen = state.Start.Loader.Seen()
+	p.Unstamped = state.Start.FirstRead.Pending()
 	p.Horizon = state.LRU.Cache.Horizon()
 	p.Conversion = b.savedConversion()
 	if c := b.counts; c != nil {
 		p.Counters, p.DetachedAt = c.numbers(), c.detachedAt
 		p.Provenance, p.NewMap = c.sums.Provenance(), c.sums.InNewMap()
-		p.counts = &pastCounts{sums: c.sums, entries: c.store.entries, known: c.known, inherited: c.checksInherited}
+		p.counts = &pastCounts{sums: c.sums, entries: c.entries, known: c.known, inherited: c.checksInherited}
 	}
 	return p
 }
@@ -219,7 +221,7 @@ func (bd *binder) describe(b *binding) *past {
 func (b *binding) observed(boot string) mapMeta {
 	state := b.State
 	seen := mapMeta{Boot: boot, LastBoot: boot, ID: b.Shape.ID, Tables: b.Translation().SaveTables(),
-		Configured: b.Fields, Types: b.Types, Policies: new(state.Policies()), KeptKeys: keepsKeys(b.MapConfig), Owners: state.HasOwners(),
+		Configured: b.Fields, Types: b.Types, Policies: new(restore.PoliciesOf(&state.Options)), KeptKeys: keepsKeys(b.MapConfig), Owners: state.Options.HasOwners(),
 		AgentTimers: state.Conns.ImpliedExpiry.Adopts(), Changing: state.Conns.Uses.Changing(), EvictedNone: b.Shape.Evicts() && state.Backlog.Evicted() == 0}
 	if state.Conns.Activity.Last() != 0 {
 		seen.ShowedUse = option.ActivityOptions(b.MapConfig)

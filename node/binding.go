@@ -13,7 +13,6 @@ import (
 	"github.com/mapgossip/mapgossip/internal/text/phrase"
 	"github.com/mapgossip/mapgossip/internal/text/private"
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/node/internal/clock"
 	"github.com/mapgossip/mapgossip/node/internal/detect"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
@@ -33,6 +32,7 @@ const (
 // Only the event loop uses a binding. A configured map of unknown type and sizes is an absentMap instead.
 type binding struct {
 	feature.Map
+	ledgerState
 	capacity     hostmap.Capacity // see binder.measure
 	fields       string           // as hostmap.Translated.String describes them
 	outline      string           // of the latest kernel map, see package outline
@@ -43,17 +43,11 @@ type binding struct {
 	next  hostmap.Map // while leaving or converting: the kernel map that is opened next; may be nil
 	// staleBy is the ID of the kernel map that programs use instead of the replicated one, or 0. See stalePins.
 	staleBy uint32
-	// allowedFloor is the floor that the members and the tombstones' age have last allowed. Lasting
-	// tombstones can keep the store's floor lower.
-	allowedFloor int64
-	countsOf     *binding // countsOf is set if this binding stores the counts of that map.
 	// forgotten means that the log has warned that other members collected tombstones which this agent missed.
 	forgotten bool
 	// resumed means that the map's entries were restored from the state directory.
 	resumed bool
-	// ranBefore means that another member's report has shown an earlier run of this member with the map.
-	ranBefore bool
-	frozen    bool // the kernel map takes no writes from agents
+	frozen  bool // the kernel map takes no writes from agents
 	// moving is set while elements are rewritten because this host's interface indexes or table rows were renumbered. Neither
 	// the old nor the new numbering fits all elements meanwhile.
 	moving      bool
@@ -64,7 +58,6 @@ type binding struct {
 	nextRowLog  int64  // the boot time before which no further row is logged
 	retryAt     int64  // retryAt is the boot time before which the target is not opened again.
 	forgotAt    int64  // forgotAt is the boot time at which the history of quiet keys was last released (reconcile.Map.Forget).
-	entries     string // name of the entries in the state directory
 	// was describes the past from which the map has begun. It is nil once the first scan is over.
 	was *mapMeta
 	// source is the past that the state directory describes instead of this binding, until it has all
@@ -88,9 +81,8 @@ type binding struct {
 
 	lastRead lastReadStage
 	capture  capture
-	scan     *detect.Map // scan is nil for the second store that holds a map's counters, which has no kernel map.
+	scan     *detect.Map
 	survey   hostmap.Survey
-	futures  clock.Futures
 	reported gossip.Missing // reported is the count of missing entries that the cluster was last given.
 }
 
@@ -120,13 +112,9 @@ func layoutOf(s mapwatch.Shape, fields string) string {
 	return gossip.Map{Type: typeWithFields(s.Type, fields), KeyBytes: s.KeyBytes, ValueBytes: s.ValueBytes}.Shape()
 }
 
-func gossipMap(b *binding) gossip.Map {
-	return gossip.Map{Name: b.Name, Type: typeWithFields(b.Shape.Type, b.fields), KeyBytes: b.Shape.KeyBytes, ValueBytes: b.Shape.ValueBytes, Since: b.since, Outline: b.outline}
-}
-
 // needsIteration reports whether a map has keys to look up, or entries to write again.
 func (b *binding) needsIteration() bool {
-	return b.Kernel != nil && (b.State.Unsettled.Len() > 0 || b.State.Backlog.Retrying() || b.State.Conns.LastLookups.Due())
+	return b.Kernel != nil && (b.State.Unsettled.Len() > 0 || b.State.Retrying() || b.State.Conns.LastLookups.Due())
 }
 
 // logProblem logs when the error of a map's status changes, and when it is gone. Package
@@ -167,7 +155,7 @@ func (b *binding) logMissingRow(log *slog.Logger, now int64) {
 func (b *binding) setGone(err error) {
 	if err == nil || errors.Is(err, mapwatch.ErrGone) {
 		b.gone = err
-		b.State.Loader.Detached = err != nil
+		b.State.Start.Loader.Detached = err != nil
 	}
 }
 

@@ -11,8 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/engine"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
-	"github.com/mapgossip/mapgossip/internal/reconcile"
 	"github.com/mapgossip/mapgossip/internal/sched/loop"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
@@ -463,8 +463,10 @@ func (cp *capturer) queued(batches ...mapwatch.Batch) []mapwatch.Batch {
 
 // record passes one batch to the maps. first is when the first change of this iteration was made (boot).
 func (cp *capturer) record(batch *mapwatch.Batch, first, now int64) {
-	for some := range slices.Chunk(batch.Changes, reconcile.PrefetchKeys) {
-		for i := cp.recordPlain(some, now); i < len(some); i++ {
+	for some := range slices.Chunk(batch.Changes, engine.PrefetchKeys) {
+		likeliest := cp.watched[some[0].Map] // With several maps, this is likely the one that changes most.
+		likeliest.State.Prefetch(len(some), func(i int) []byte { return some[i].Key })
+		for i := range some {
 			cp.recordOne(&some[i], i == 0 || some[i-1].Map != some[i].Map, first, now)
 		}
 	}
@@ -474,23 +476,11 @@ func (cp *capturer) record(batch *mapwatch.Batch, first, now int64) {
 	}
 	for _, i := range batch.Drained {
 		cp.watched[i].scan.Drained = true
-		cp.watched[i].State.Unsettled.Drained(now)
+		cp.watched[i].State.Drained(now)
 	}
 }
 
-// recordPlain prefetches at most reconcile.PrefetchKeys changes in the map of the first one, and passes them to that map by the
-// shortcut until one needs recordOne. It returns how many it has passed.
-func (cp *capturer) recordPlain(changes []mapwatch.Change, now int64) int {
-	b := cp.watched[changes[0].Map] // With several maps, this is likely the one that changes most.
-	b.State.Prefetch(len(changes), func(i int) []byte { return changes[i].Key })
-	if !b.takesShortcuts() || cp.upto < b.capture.validFrom || changes[0].Inherited {
-		return 0
-	}
-	b.scan.NoteRecord(time.Duration(now-changes[0].Captured), now)
-	return b.State.RecordPlain(changes, cp.clock.wall, now)
-}
-
-// recordOne passes any change to its map. The argument oldest says that the change is the first of a run of changes to that map.
+// recordOne passes one change to its map. The argument oldest says that the change is the first of a run of changes to that map.
 func (cp *capturer) recordOne(c *mapwatch.Change, oldest bool, first, now int64) {
 	b := cp.watched[c.Map]
 	if cp.upto < b.capture.validFrom {
@@ -507,7 +497,7 @@ func (cp *capturer) recordOne(c *mapwatch.Change, oldest bool, first, now int64)
 			f(&b.Map, c.Key, first, now)
 		}
 	}
-	if slot, won := b.State.Record(change, cp.clock.wall(c.Captured), now); won {
+	if slot, won := b.State.Record(&change, cp.clock.wall(c.Captured), now); won {
 		for _, f := range b.Hooks.Won {
 			f(&b.Map, slot, feature.Origin{Captured: c})
 		}

@@ -186,7 +186,7 @@ func (p *kernelPair) covered(n *Node) bool {
 		must(p.t, n.Call(p.t.Context(), func() {
 			n.capture.watch.Barrier()
 			b := n.maps.all[0]
-			covered, settled = n.capture.upto >= target, !b.State.Unsettled.HidesChanges() && !b.scan.Lost && !b.scan.Scanning()
+			covered, settled = n.capture.upto >= target, !b.State.Conns.LastLookups.HidesChanges() && !b.scan.Lost && !b.scan.Scanning()
 		}))
 		if covered {
 			return settled

@@ -7,11 +7,13 @@ import (
 	"math"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/counter"
 	"github.com/mapgossip/mapgossip/internal/field/convert"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/option/keytext"
 	"github.com/mapgossip/mapgossip/internal/reconcile"
+	"github.com/mapgossip/mapgossip/internal/restore"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
@@ -64,8 +66,8 @@ func (bd *binder) newConversion(ctx context.Context, b *binding, blank, from, co
 	c.to.replaceKernelMap(bd.kernel.Boot(), b.Shape.ID)
 	c.to.fresh = !c.isInPlace(counted) && !counted.outdated
 	if b.counts != nil {
-		sums := reconcile.NewCounts(b.Shape.KeyBytes, b.counts.numbers(), bd.self, bd.hlc, bd.seed)
-		c.to.counts = &pastCounts{sums: sums, entries: b.counts.store.entries}
+		sums := counter.New(b.Shape.KeyBytes, b.counts.numbers(), bd.self, bd.hlc, bd.seed)
+		c.to.counts = &pastCounts{sums: sums, entries: b.counts.entries}
 	}
 	b.conversion, b.source, b.next = c, cmp.Or(from, counted), b.Kernel
 	bd.begin(b, blank, nil)
@@ -86,7 +88,7 @@ func (c *conversion) run() {
 
 // startStore gives c.to an empty store.
 func (c *conversion) startStore() {
-	c.to.entries = reconcile.Past{Store: reconcile.NewStore(c.kernel.Shape())}
+	c.to.entries = restore.Past{Store: reconcile.NewStore(c.kernel.Shape())}
 	c.to.entries.Store.Progress().Begin(c.wall)
 }
 
@@ -106,7 +108,7 @@ func (bd *binder) convert(b *binding, call func(func()) error) bool {
 		})
 		return err == nil && c.ctx.Err() == nil
 	}
-	var stores []*binding
+	var stores []ledger
 	if !step(func() { stores = bd.beginConverted(b) }) {
 		return false
 	}
@@ -121,27 +123,24 @@ func (bd *binder) convert(b *binding, call func(func()) error) bool {
 }
 
 // beginConverted gives b the result of its conversion, and returns the stores that must be saved.
-func (bd *binder) beginConverted(b *binding) []*binding {
+func (bd *binder) beginConverted(b *binding) []ledger {
 	c := b.conversion
 	if c.redeclared != 0 {
 		c.kernel.Fields().Redeclare(c.redeclared)
 	}
 	bd.begin(b, c.to, nil)
-	if b.counts != nil {
-		return []*binding{b, b.counts.store}
-	}
-	return []*binding{b}
+	return b.ledgers()
 }
 
-// saveSlots saves some entries of b from a slot on, and reports whether they were the last ones.
-func (bd *binder) saveSlots(b *binding, first crdt.Slot) (done bool) {
-	end := min(first+convertSlots, b.State.Store.Slots())
+// saveSlots saves some entries of a store from a slot on, and reports whether they were the last ones.
+func (bd *binder) saveSlots(l ledger, first crdt.Slot) (done bool) {
+	end := min(first+convertSlots, l.store().Slots())
 	var slots []crdt.Slot
 	for slot := first; slot < end; slot++ {
 		slots = append(slots, slot)
 	}
-	bd.disk.save(b, slots)
-	return end == b.State.Store.Slots()
+	bd.disk.save(l, slots)
+	return end == l.store().Slots()
 }
 
 // endConversion reports the outcome, and lets the saved state describe b instead of its source. A

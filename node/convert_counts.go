@@ -3,9 +3,10 @@ package node
 import (
 	"slices"
 
+	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/counter"
 	"github.com/mapgossip/mapgossip/internal/field/outline"
 	"github.com/mapgossip/mapgossip/internal/field/schema"
-	"github.com/mapgossip/mapgossip/internal/reconcile"
 )
 
 // convertCounts gives c.to the counts of c.counted, which include shares of earlier kernel maps that
@@ -13,20 +14,20 @@ import (
 func (c *conversion) convertCounts() {
 	from, to := c.counted, c.to
 	sums := to.counts.sums
-	sums.SetAuthor(reconcile.AuthorOf(c.kernel.Fields().Author()))
-	sums.Map.Store.Progress().Begin(c.wall)
+	sums.SetAuthor(counter.AuthorOf(c.kernel.Fields().Author()))
+	sums.Store.Progress().Begin(c.wall)
 	inPlace := c.isInPlace(from)
 	fits := from.fits(&to.mapMeta)
 	carried := from == c.from && c.rewriting != nil
 	columns := c.columns(carried)
 	if from.counts != nil && slices.Max(columns) >= 0 {
-		earlier := from.counts.sums.Map.Store
+		earlier := from.counts.sums.Store
 		sums.Inherit(earlier, columns)
 		// With its watermarks, the store refuses the deleted shares that an absent host brings back. But
 		// it must have each share, and beside a new counter those of this kernel map are read again.
 		hasAll := !inPlace || !slices.Contains(columns, -1)
 		if from == c.from && (carried || fits) && hasAll {
-			sums.Map.Store.Resume(earlier.Progress().Report(), sums.Map.Busy)
+			sums.Store.Resume(earlier.Progress().Report(), func(crdt.Slot) bool { return false })
 			to.counts.known = carried && !inPlace
 			to.counts.inherited = inPlace && !carried
 		}
@@ -37,7 +38,7 @@ func (c *conversion) convertCounts() {
 	case inPlace:
 		c.redeclare(columns)
 	case carried || fits:
-		to.Provenance, to.NewMap = slices.Repeat([]reconcile.Provenance{reconcile.FromReplaced}, to.Counters), true
+		to.Provenance, to.NewMap = slices.Repeat([]counter.Provenance{counter.FromReplaced}, to.Counters), true
 	default:
 		to.Provenance, to.NewMap = c.kernel.Fields().ProvenanceAfter(from.Fields, to.Counted), true
 	}
@@ -77,12 +78,12 @@ func (c *conversion) redeclare(columns []int) {
 			c.redeclared |= 1 << i
 			// No number stems from another host if the map was held back before a program had counted.
 			if len(to.Counted) == 0 && !from.hasNumbers(counters[i].Counter) {
-				provenance[i] = reconcile.FromPrograms
+				provenance[i] = counter.FromPrograms
 			}
 		case column < len(from.Provenance): // The numbers have not been judged yet.
 			provenance[i] = from.Provenance[column]
 		default:
-			provenance[i] = reconcile.FromKept
+			provenance[i] = counter.FromKept
 		}
 	}
 	to.Provenance, to.NewMap = provenance, from.NewMap

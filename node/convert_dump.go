@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/counter"
 	"github.com/mapgossip/mapgossip/internal/disk"
 	"github.com/mapgossip/mapgossip/internal/field/convert"
 	"github.com/mapgossip/mapgossip/internal/operator/inspect"
-	"github.com/mapgossip/mapgossip/internal/reconcile"
 	"github.com/mapgossip/mapgossip/internal/sched/loop"
 )
 
@@ -180,7 +180,7 @@ func (d *dumper) isPending(file string) bool {
 type dumpContent struct {
 	printer    *inspect.Former
 	store      *crdt.Store
-	sums       *reconcile.Counts // sums is nil if the map had no counts.
+	sums       *counter.Counts // sums is nil if the map had no counts.
 	isArray    bool
 	valueBytes int
 }

@@ -9,12 +9,13 @@ import (
 	"strings"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/counter"
 	"github.com/mapgossip/mapgossip/internal/field/convert"
 	"github.com/mapgossip/mapgossip/internal/field/outline"
 	"github.com/mapgossip/mapgossip/internal/field/schema"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/operator/inspect"
-	"github.com/mapgossip/mapgossip/internal/reconcile"
+	"github.com/mapgossip/mapgossip/internal/restore"
 	"github.com/mapgossip/mapgossip/internal/text/private"
 )
 
@@ -203,9 +204,9 @@ func (c *conversion) carry(r *rewriting) error {
 	}
 	converted := from.Conversion.Converted // The first scan after an earlier conversion may still be due.
 	if r.plan != nil {
-		converted = reconcile.Converted{Added: r.plan.Added(), Resized: r.plan.Resized()}
+		converted = restore.Converted{Added: r.plan.Added(), Resized: r.plan.Resized()}
 	}
-	to.Conversion.Converted = reconcile.Converted{Added: r.mask(converted.Added), Resized: r.mask(converted.Resized)}
+	to.Conversion.Converted = restore.Converted{Added: r.mask(converted.Added), Resized: r.mask(converted.Resized)}
 	return nil
 }
 
@@ -235,7 +236,7 @@ func (c *conversion) carryEntry(r *rewriting, slot crdt.Slot, proves bool) (err 
 	if translated && e.Version.Member == c.self && !e.Version.Time.IsPreexisting() {
 		e.Version.Time = e.Version.Time.Next()
 	}
-	var s reconcile.Standing
+	var s restore.Standing
 	if proves {
 		s = from.Standing(slot)
 		s.Older = slices.Clone(s.Older)
@@ -246,8 +247,8 @@ func (c *conversion) carryEntry(r *rewriting, slot crdt.Slot, proves bool) (err 
 		}
 	}
 	note := from.LoaderNote(slot)
-	if r.plan != nil { // Another value can be the loader's way to convert, see reconcile.FirstRead.Migrated.
-		note = min(note, reconcile.NoteWritten)
+	if r.plan != nil { // Another value can be the loader's way to convert, see restore.FirstRead.Migrated.
+		note = min(note, restore.NoteWritten)
 	}
 	_, err = c.to.entries.Add(e, s, note)
 	return err
@@ -266,8 +267,8 @@ func (c *conversion) carryProgress(r *rewriting) {
 	switch {
 	case !hasDropped && !r.changesKeys():
 		resumeProgress(store, c.from.Progress)
-	case reconcile.IsComplete(c.from.entries.Store):
-		reconcile.MarkCarriedOver(store)
+	case restore.IsComplete(c.from.entries.Store):
+		restore.MarkCarriedOver(store)
 	}
 }
 
@@ -277,8 +278,8 @@ func (c *conversion) addCountedElements() {
 	store := c.to.entries.Store
 	zeros := make([]byte, c.to.ValueBytes)
 	found := crdt.Version{Time: crdt.Found(c.wall), Member: c.self}
-	for share := range c.from.counts.sums.Map.Store.All() {
-		element, _, _ := reconcile.SplitCounts(share)
+	for share := range c.from.counts.sums.Store.All() {
+		element, _, _ := counter.Split(share)
 		e, known := store.Get(element)
 		if share.Deleted || (known && !e.Deleted) {
 			continue
@@ -299,7 +300,7 @@ func (c *conversion) carryTombstones() {
 	}
 	for e := range c.from.entries.Store.All() {
 		if e.Deleted && c.takes(e) {
-			_, _ = c.to.entries.Add(e, reconcile.Standing{}, reconcile.NoteNone) // An empty store takes each key of its size.
+			_, _ = c.to.entries.Add(e, restore.Standing{}, restore.NoteNone) // An empty store takes each key of its size.
 		}
 	}
 }

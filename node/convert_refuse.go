@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/mapgossip/mapgossip/internal/field/schema"
-	"github.com/mapgossip/mapgossip/internal/reconcile"
+	"github.com/mapgossip/mapgossip/internal/restore"
 	"github.com/mapgossip/mapgossip/internal/text/phrase"
 	"github.com/mapgossip/mapgossip/internal/text/private"
 	"github.com/mapgossip/mapgossip/node/status"
@@ -31,7 +31,7 @@ func (bd *binder) refuse(b *binding, p *past, why error) {
 	bd.pasts.setAside(p)
 	b.sides.Dumps = append(slices.Clone(b.sides.Dumps), p.Dump.File)
 	b.sides.completeness = completeness{Incomplete: true, Refusal: private.Reveal(why), PublicRefusal: why.Error()}
-	reconcile.MarkRefused(b.State.Store, p.Progress.Origin+1)
+	restore.MarkRefused(b.State.Store, p.Progress.Origin+1)
 }
 
 // doubtConversion stops a roll-out because converted entries have replaced values that the loader
@@ -40,7 +40,7 @@ func (bd *binder) doubtConversion(b *binding) {
 	const why = "the loader had written other values, and may have migrated them"
 	bd.log.Warn("the converted entries have replaced values of the loader", "map", b.Name, "why", why)
 	b.sides.completeness = completeness{Incomplete: true, Migrated: true, Refusal: why, PublicRefusal: why}
-	reconcile.MarkRefused(b.State.Store, 1)
+	restore.MarkRefused(b.State.Store, 1)
 }
 
 // isEmpty reports whether p has neither entries nor sums.
@@ -49,7 +49,7 @@ func (p *past) isEmpty() bool {
 	if p.counts == nil {
 		return entries == 0
 	}
-	shares, _ := p.counts.sums.Map.Store.Len()
+	shares, _ := p.counts.sums.Store.Len()
 	return entries+shares == 0
 }
 
@@ -71,7 +71,7 @@ func (n *Node) unconverted(b *binding) (list status.Findings) {
 			"if the loader migrates the values, give this host the old program again, set convert=off on all hosts, and repeat the upgrade"+orAccept)
 	case lacks && b.sides.Refusal != "":
 		add(status.BlocksRollout, fmt.Sprintf("the entries of its former layout were not converted, because %v", b.sides.cause()), n.dumper.remedy(b)+orAccept)
-	case lacks && reconcile.AwaitsOperator(b.State.Store):
+	case lacks && restore.AwaitsOperator(b.State.Store):
 		add(status.BlocksRollout, "another member has not converted the entries of a former layout", "'mapgossip status' there has the remedy"+orAccept)
 	case lacks:
 		add(status.BlocksRollout, "only members with another layout have got its entries",
@@ -120,7 +120,7 @@ func (b *binding) loadCommand(file string) string {
 // noteLoad records that a load has filled b. ofFormerLayout says that the file was a dump of another
 // layout. Only that can stand for the entries that a member has refused to convert.
 func (b *binding) noteLoad(ofFormerLayout bool) (changed bool) {
-	awaits := reconcile.AwaitsOperator(b.State.Store)
+	awaits := restore.AwaitsOperator(b.State.Store)
 	if !ofFormerLayout {
 		changed = b.sides.Incomplete && !awaits
 		if changed {
@@ -130,7 +130,7 @@ func (b *binding) noteLoad(ofFormerLayout bool) (changed bool) {
 	}
 	changed = awaits || b.sides.Incomplete || len(b.sides.Dumps) > 0
 	if changed {
-		reconcile.MarkCarriedOver(b.State.Store)
+		restore.MarkCarriedOver(b.State.Store)
 		b.setComplete()
 	}
 	if len(b.sides.Dumps) == 1 { // Of several dumps, it is unknown which one was loaded.

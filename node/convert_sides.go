@@ -7,7 +7,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/field/convert"
 	"github.com/mapgossip/mapgossip/internal/option"
-	"github.com/mapgossip/mapgossip/internal/reconcile"
+	"github.com/mapgossip/mapgossip/internal/restore"
 )
 
 // While the members have different layouts of a map, each side keeps its
@@ -49,10 +49,10 @@ type completeness struct {
 // savedConversion is what a later conversion must know about a map, besides its stores.
 type savedConversion struct {
 	completeness
-	Dumps               []string `json:"dumps,omitempty"`
-	Apart               bool     `json:"apart,omitempty"`
-	Types               string   `json:"types,omitempty"`
-	reconcile.Converted          // Converted is set until the first scan is over.
+	Dumps             []string `json:"dumps,omitempty"`
+	Apart             bool     `json:"apart,omitempty"`
+	Types             string   `json:"types,omitempty"`
+	restore.Converted          // Converted is set until the first scan is over.
 
 	// Releases up to 0.9.0 wrote these, and a droppedMap has them nowhere else.
 	MapType     string           `json:"map_type,omitempty"`
@@ -69,7 +69,7 @@ func (b *binding) resumeSides(was savedConversion, configured option.Set) {
 	if !b.converts() {
 		b.sides = sides{}
 		if was.Refusal != "" || was.Awaits { // The operator accepts the map as it is.
-			reconcile.MarkCarriedOver(store)
+			restore.MarkCarriedOver(store)
 		}
 		return
 	}
@@ -80,8 +80,8 @@ func (b *binding) resumeSides(was savedConversion, configured option.Set) {
 	if b.Kernel != nil {
 		s.types = convert.Types(b.Kernel.Layouts())
 	}
-	if s.Refusal != "" && !reconcile.IsComplete(store) && !reconcile.AwaitsOperator(store) {
-		reconcile.MarkRefused(store, store.Progress().Report().Origin)
+	if s.Refusal != "" && !restore.IsComplete(store) && !restore.AwaitsOperator(store) {
+		restore.MarkRefused(store, store.Progress().Report().Origin)
 	}
 }
 
@@ -90,7 +90,7 @@ func (b *binding) savedConversion() savedConversion {
 	if !b.converts() {
 		return savedConversion{}
 	}
-	return savedConversion{completeness: b.sides.completeness, Dumps: b.sides.Dumps, Apart: b.sides.apart, Types: b.sides.types, Converted: b.State.FirstRead.Expected()}
+	return savedConversion{completeness: b.sides.completeness, Dumps: b.sides.Dumps, Apart: b.sides.apart, Types: b.sides.types, Converted: b.State.Start.FirstRead.Expected()}
 }
 
 // reviewSides notes whether a member has another layout of b, and whether the store is complete.
@@ -104,7 +104,7 @@ func (pr *progress) reviewSides(b *binding, now int64) {
 		s.apartAt = now
 	}
 	s.apart = pr.holdsTombstones(b, now)
-	if reconcile.IsComplete(b.State.Store) || !s.Incomplete {
+	if restore.IsComplete(b.State.Store) || !s.Incomplete {
 		b.setComplete()
 		return
 	}
@@ -112,7 +112,7 @@ func (pr *progress) reviewSides(b *binding, now int64) {
 	if !filled || s.Refusal != "" || s.Awaits {
 		return
 	}
-	if reconcile.AwaitsOperator(b.State.Store) {
+	if restore.AwaitsOperator(b.State.Store) {
 		s.Awaits = true
 		return
 	}
@@ -130,7 +130,7 @@ func (b *binding) mayMeet(layouts []gossip.Layout) bool {
 	if b.sides.types != "" {
 		return len(layouts) > 0
 	}
-	ours := gossipMap(b)
+	ours := b.gossipMap()
 	return slices.ContainsFunc(layouts, func(l gossip.Layout) bool {
 		return l.Type != ours.Type && l.KeyBytes == ours.KeyBytes && l.ValueBytes == ours.ValueBytes
 	})
@@ -149,10 +149,10 @@ func (pr *progress) olderSide(b *binding) (side gossip.OlderSide) {
 // connections anew, and a copy of an old one does not serve them.
 func (pr *progress) lacksOtherSide(b *binding) bool {
 	s := &b.sides
-	if !s.Incomplete || s.hasConnections || reconcile.IsComplete(b.State.Store) {
+	if !s.Incomplete || s.hasConnections || restore.IsComplete(b.State.Store) {
 		return false
 	}
-	if s.Refusal != "" || s.Awaits || reconcile.AwaitsOperator(b.State.Store) {
+	if s.Refusal != "" || s.Awaits || restore.AwaitsOperator(b.State.Store) {
 		return true
 	}
 	filled, _ := pr.cluster.Filled(b.Name)
@@ -161,7 +161,7 @@ func (pr *progress) lacksOtherSide(b *binding) bool {
 
 func (b *binding) setComplete() {
 	b.sides.completeness = completeness{}
-	reconcile.MarkFounded(b.State.Store)
+	restore.MarkFounded(b.State.Store)
 }
 
 // holdsTombstones reports whether the tombstones of b must stay for hosts of another layout. That
@@ -177,9 +177,8 @@ func (pr *progress) promiseNow(b *binding) {
 		return
 	}
 	pr.promise = max(pr.promise, pr.clock.wall(pr.clock.now()))
-	for _, name := range b.storeNames() {
-		state := pr.maps.byName[name].State
-		state.Store.Progress().Update(pr.self, pr.promise, pr.promise, nil, pr.forgetAfter, true)
-		state.Stamps.SetWatermark(pr.promise)
+	for _, l := range b.ledgers() {
+		l.store().Progress().Update(pr.self, pr.promise, pr.promise, nil, pr.forgetAfter, true)
+		l.stamps().Promise(pr.promise)
 	}
 }

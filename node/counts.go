@@ -10,16 +10,17 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/internal/advisor"
+	"github.com/mapgossip/mapgossip/internal/counter"
+	"github.com/mapgossip/mapgossip/internal/engine/policy"
 	"github.com/mapgossip/mapgossip/internal/operator/finding"
-	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/reconcile"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/internal/clock"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
-// A map with count fields has a second store, which holds what each host has added to each counter (reconcile.Counts). That
-// store, counts.store, has no kernel map, and the other members replicate it like a map of its own. Users do not see it: the
+// A map with count fields has a second store, which holds what each host has added to each counter (counter.Counts). That
+// store has no kernel map, and the other members replicate it like a map of its own. Users do not see it: the
 // counters in their elements hold the sums over all hosts.
 //
 // Translated.Exchange writes these sums to the kernel map, and reads what this host's programs have
@@ -34,12 +35,15 @@ const (
 
 // counts holds the replicated counters of one map. A nil *counts stands for a map without counters, and may be queried.
 type counts struct {
-	of    *binding          // the map
-	store *binding          // what the cluster and the state directory know
-	sums  *reconcile.Counts // of store
+	of    *binding // the map
+	sums  *counter.Counts
+	shape mapwatch.Shape // shape is that of the store, with the capacity of the map.
+	ledgerState
+	// arrived gets each entry of another member that wins. It is nil unless the counters have windows.
+	arrived func(crdt.Slot)
 
-	known  bool  // store has what others had counted when this member last ran, or when it joined
-	synced bool  // This member has been ready since store was known.
+	known  bool  // the store has what others had counted when this member last ran, or when it joined
+	synced bool  // This member has been ready since the store was known.
 	err    error // why the kernel map does not have all counts; nil: it has
 
 	// hasSteps is set while step has work that it can do at once.
@@ -49,14 +53,14 @@ type counts struct {
 	// of a new member. There is then no note to remove when the agent writes an element.
 	lacksNotes bool
 
-	// detachedAt is reconcile.Counting.DetachedAt. It lasts until the next kernel map has been judged.
+	// detachedAt is counter.Counting.DetachedAt. It lasts until the next kernel map has been judged.
 	detachedAt int64
 
 	// checksInherited is set until the inherited counts of elements that no host has are ended.
 	checksInherited bool
 
 	// ending is the running walk of endWithoutEntry, or nil. endsBefore is its wall time.
-	ending     *reconcile.Walk
+	ending     *counter.Walk
 	endsBefore int64
 
 	expiry   heldExpiry
@@ -68,20 +72,18 @@ type counts struct {
 	watched bool          // watchWindows is running.
 }
 
-// addCounts adds the binding for the counts of b, whose values have so many counters.
+// addCounts adds the counts of b, whose values have so many counters.
 func (bd *binder) addCounts(b *binding, counters int) {
 	if counters == 0 {
 		return
 	}
-	sums := reconcile.NewCounts(b.Shape.KeyBytes, counters, bd.self, bd.hlc, bd.seed)
-	shape := reconcile.CountsShape(b.Shape.KeyBytes, counters)
+	sums := counter.New(b.Shape.KeyBytes, counters, bd.self, bd.hlc, bd.seed)
+	shape := counter.Shape(b.Shape.KeyBytes, counters)
 	shape.MaxEntries = b.Shape.MaxEntries
-	c := MapConfig{Name: b.Name + option.CountsSuffix}
-	store := &binding{Map: feature.Map{Parsed: option.Parse(c), State: sums.Map, Shape: shape, Stage: feature.Waiting},
-		countsOf: b, fields: b.fields, outline: b.outline, capture: capture{index: -1}, entries: bd.entriesName(c)}
-	bd.maps.byName[c.Name], b.counts = store, &counts{of: b, store: store, sums: sums}
+	b.counts = &counts{of: b, sums: sums, shape: shape}
+	b.counts.entries = bd.entriesName(MapConfig{Name: b.counts.name()})
 	bd.maps.counts[&b.Map] = b.counts
-	sums.Map.Store.Progress().Begin(bd.clock.time().UnixNano())
+	sums.Store.Progress().Begin(bd.clock.time().UnixNano())
 }
 
 // bind ties the counts to the current kernel map, which has the ID under which this host's share of
@@ -91,7 +93,7 @@ func (c *counts) bind() {
 	if t == nil {
 		return
 	}
-	c.sums.SetAuthor(reconcile.AuthorOf(t.Author()))
+	c.sums.SetAuthor(counter.AuthorOf(t.Author()))
 	c.lacksNotes = false
 	if t.KeepsNotes() {
 		_, hasNotes := t.Noted()
@@ -100,7 +102,7 @@ func (c *counts) bind() {
 	c.of.State.LRU.Evicted = nil
 	c.of.State.LRU.Counted = nil
 	if t.Counting().Evicts {
-		c.of.State.LRU.Evicted = func(e reconcile.Eviction) { c.sums.Evicted(e, t.Counters(e.Value)) }
+		c.of.State.LRU.Evicted = func(e policy.Eviction) { c.sums.Evicted(e, t.Counters(e.Value)) }
 		c.of.State.LRU.Counted = c.sums.Latest
 	}
 }
@@ -110,7 +112,7 @@ func (c *counts) numbers() int {
 	if c == nil {
 		return 0
 	}
-	return c.store.Shape.ValueBytes / 8
+	return c.shape.ValueBytes / 8
 }
 
 // missingSums returns how many elements of the kernel map may still lack their sums.
@@ -129,7 +131,7 @@ type countsFeature struct {
 	progress *progress
 	ready    func() bool          // ready reports whether this member has exchanged with another one, or is alone.
 	clocks   func() clock.Members // safe for concurrent use
-	execute  func(store *binding) // saves and sends the changes of a store
+	execute  func(*counts)        // saves and sends the changes of their store
 	// spend is detect.Scanner.SpendOnExchanges.
 	spend func(work time.Duration) (usedUp bool)
 }
@@ -197,29 +199,29 @@ func (x *countsFeature) step(c *counts) {
 		return
 	}
 	c.hasSteps = true
-	c.sums.EndWithoutEntry(c.ending, c.of.State, c.endsBefore)
-	x.execute(c.store)
+	c.sums.EndWithoutEntry(c.ending, c.of.State.Store, c.endsBefore)
+	x.execute(c)
 	if c.ending.Done {
 		c.ending = nil
 	}
 }
 
-// endWithoutEntry makes the next steps run reconcile.Counts.EndWithoutEntry.
+// endWithoutEntry makes the next steps run counter.Counts.EndWithoutEntry.
 func (c *counts) endWithoutEntry(before int64) {
 	if c.ending != nil { // The new walk replaces the running one.
 		before = max(before, c.endsBefore)
 	}
-	c.ending = new(reconcile.Walk)
+	c.ending = new(counter.Walk)
 	c.endsBefore = before
 }
 
 // exchange adds the other hosts' counts to the kernel map, and publishes what this host's programs
 // have counted. It calls exchanged for each element that the kernel map has.
 func (x *countsFeature) exchange(c *counts, exchanged func(element []byte)) {
-	x.execute(c.store) // entries go to disk first
+	x.execute(c) // entries go to disk first
 	b, t := c.of, c.of.Translation()
 	if t != nil {
-		c.known = c.known || x.host.Filled(c.store.Name)
+		c.known = c.known || x.host.Filled(c.name())
 	}
 	if t == nil || !x.hasWholeSums(c) {
 		c.sums.MoveDueToBacklog()
@@ -254,7 +256,7 @@ func (x *countsFeature) exchange(c *counts, exchanged func(element []byte)) {
 				c.noteAltered(op.Key)
 			}
 		}
-		x.execute(c.store)
+		x.execute(c)
 	}
 	if c.sums.Fell() {
 		x.host.Board.Report(finding.CounterFell(b.Name, x.self))
@@ -265,8 +267,7 @@ func (x *countsFeature) exchange(c *counts, exchanged func(element []byte)) {
 // would briefly remove them from the sums in the kernel map. And amid the first sync after a restart,
 // it could lower a number whose seed is still to come.
 func (x *countsFeature) hasWholeSums(c *counts) bool {
-	hasReceived := c.store.State.Counters.Remote > 0
-	return c.known && (c.synced || !hasReceived || x.ready())
+	return c.known && (c.synced || !c.sums.HasReceived() || x.ready())
 }
 
 // noteAltered keeps the next scan from taking the agent's addition to an element for a use.
@@ -299,7 +300,7 @@ func (x *countsFeature) checkInherited(_ context.Context, m *feature.Map, _ int6
 	c.checksInherited = false
 	hadAllElements := !m.State.Standby.On() && m.Direction != DirectionSend
 	if hadAllElements && !m.Shape.IsArray() {
-		c.endWithoutEntry(m.State.FirstRead.Began())
+		c.endWithoutEntry(m.State.Start.FirstRead.Began())
 	}
 }
 
@@ -317,18 +318,19 @@ func (x *countsFeature) noteDetached(_ context.Context, m *feature.Map, now int6
 }
 
 // counting describes a map's counters, and this host's part in them.
-func (x *countsFeature) counting(c *counts) reconcile.Counting {
-	var how reconcile.Counting
+func (x *countsFeature) counting(c *counts) counter.Counting {
+	var how counter.Counting
 	if t := c.of.Translation(); t != nil {
 		how = t.Counting()
 	}
 	c.synced = c.synced || c.known && x.ready()
-	how.Elements, how.Synced = c.of.State, c.synced
-	how.Loader = reconcile.Loader(c.of.Loader)
+	how.Elements, how.Synced = c.of.State.Map, c.synced
+	how.AwaitsDelete = c.of.State.Conns.LastLookups.AwaitsDelete
+	how.Loader = counter.Loader(c.of.Loader)
 	how.DetachedAt = c.detachedAt
 	how.KeepsExpired = x.keepsExpired(c)
 	if c.sums.Provenance() != nil {
-		how.SharedBefore = c.of.ranBefore || c.store.ranBefore || x.progress.cluster.Layouts(c.of.Name) != nil
+		how.SharedBefore = c.of.ranBefore || c.ranBefore || x.progress.cluster.Layouts(c.of.Name) != nil
 	}
 	how.SendOnly, how.ReceiveOnly = c.of.Direction == DirectionSend, c.of.Direction == DirectionReceive
 	how.LocalDeletes = c.of.Events == EventsUpdate
@@ -428,7 +430,7 @@ func (c *counts) touch(r reconcile.Ready) {
 
 // AddSum writes the sums over all hosts into the counters of to.Value. It modifies that slice in place, so the slice must not
 // alias the store.
-func (c *counts) AddSum(to *reconcile.Copy) {
+func (c *counts) AddSum(to *policy.Copy) {
 	if c == nil || c.of.Kernel == nil || to.Deleted {
 		return
 	}
@@ -449,7 +451,7 @@ func (c *counts) hasNoEntry(element []byte) bool {
 
 // Entryless returns a synthetic entry for each array element that has counts but no entry of its own.
 // It takes one step of w.
-func (c *counts) Entryless(w *reconcile.Walk) (copies []reconcile.Copy) {
+func (c *counts) Entryless(w *counter.Walk) (copies []policy.Copy) {
 	if c == nil || !c.of.Shape.IsArray() {
 		w.Done = true
 		return nil
@@ -471,8 +473,8 @@ func (c *counts) withoutEntry() int {
 }
 
 // copyOf returns a synthetic entry for an array element that has only counts: their sum, with the version of the latest count.
-func (c *counts) copyOf(element []byte) reconcile.Copy {
-	made := reconcile.Copy{Entry: crdt.Entry{Key: element, Value: make([]byte, c.of.Shape.ValueBytes), Version: c.sums.Latest(element)}}
+func (c *counts) copyOf(element []byte) policy.Copy {
+	made := policy.Copy{Entry: crdt.Entry{Key: element, Value: make([]byte, c.of.Shape.ValueBytes), Version: c.sums.Latest(element)}}
 	c.AddSum(&made)
 	return made
 }

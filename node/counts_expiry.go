@@ -28,7 +28,7 @@ type heldExpiry struct {
 // expires reports whether the counts of elements end by the option expire.
 func (c *counts) expires() bool { return c.of.Expire > 0 && !c.of.Shape.IsArray() }
 
-// keepsExpired returns reconcile.Counting.KeepsExpired. The kept shares have the bounds of held tombstones.
+// keepsExpired returns counter.Counting.KeepsExpired. The kept shares have the bounds of held tombstones.
 func (x *countsFeature) keepsExpired(c *counts) bool {
 	b := c.of
 	if !c.expires() || c.expiry.hasSides {

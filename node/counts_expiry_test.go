@@ -6,7 +6,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/test/need"
@@ -91,7 +90,7 @@ func TestRolloutOutlastsExpiry(t *testing.T) {
 						wantColumn(t, "hits", map[int]uint64{busy: sum, idle: 1}, hosts...)
 						nodetest.Pass(4 * quotaExpiry)
 						for _, h := range hosts {
-							if shares, _ := h.Binding("flows" + option.CountsSuffix).State.Store.Len(); shares != 0 {
+							if shares, _ := h.CountsStore("flows").Len(); shares != 0 {
 								t.Errorf("%s still has %d shares", h.Name, shares)
 							}
 						}

@@ -11,7 +11,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/state/fakefs"
@@ -341,7 +340,7 @@ func TestFloodLeavesNoCounts(t *testing.T) {
 		hosts.want(t, "for the busy client", sent)
 		nodetest.Pass(5 * time.Minute)
 		for _, l := range hosts {
-			shares, tombstones := l.Binding("flows" + option.CountsSuffix).State.Store.Len()
+			shares, tombstones := l.CountsStore("flows").Len()
 			if shares+tombstones > 2*capacity {
 				t.Errorf("%s has %d shares and %d tombstones for a map of %d", l.Config.Node, shares, tombstones, capacity)
 			}

@@ -4,6 +4,7 @@ import (
 	"iter"
 	"slices"
 
+	"github.com/mapgossip/mapgossip/internal/counter"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/hostmap/scan"
 	"github.com/mapgossip/mapgossip/internal/reconcile"
@@ -34,12 +35,12 @@ func (c *counts) recount(element []byte) {
 		return
 	}
 	r.keys = t.AppendHostKey(r.keys, element)
-	if len(r.keys) > max(leastRecountBytes, int(c.store.State.Store.Slots())*len(element)) {
+	if len(r.keys) > max(leastRecountBytes, int(c.sums.Store.Slots())*len(element)) {
 		*r = recounts{all: true}
 	}
 }
 
-// postpone implements reconcile.Counts.Postpones.
+// postpone implements counter.Counts.Postpones.
 func (c *counts) postpone(element []byte) bool {
 	c.recount(element)
 	return true
@@ -50,7 +51,7 @@ type countScan struct {
 	x       *countsFeature
 	c       *counts
 	kernel  *hostmap.Translated
-	how     reconcile.Counting
+	how     counter.Counting
 	kind    feature.CountingScan
 	judges  bool                // The scan is the last one for which the Provenance of the numbers matters.
 	recount []byte              // recount has the keys of the recounts that this scan has taken.
@@ -59,8 +60,8 @@ type countScan struct {
 
 	// These fields say how far done has come.
 	keysPassed int // nextKeys has returned this many bytes.
-	zeros      reconcile.Walk
-	deferred   reconcile.Walk
+	zeros      counter.Walk
+	deferred   counter.Walk
 }
 
 // beginScan implements detect.Config.Counting.
@@ -179,7 +180,7 @@ func (s *countScan) done(read feature.CountsRead) (finished bool) {
 func (s *countScan) nextKeys(keys []byte) (part iter.Seq[[]byte], isLast bool) {
 	keyBytes := s.kernel.Shape().KeyBytes
 	from := s.keysPassed
-	s.keysPassed = min(from+reconcile.WalkStep*keyBytes, len(keys))
+	s.keysPassed = min(from+counter.WalkStep*keyBytes, len(keys))
 	return slices.Chunk(keys[from:s.keysPassed], keyBytes), s.keysPassed == len(keys)
 }
 

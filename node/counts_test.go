@@ -9,7 +9,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/state/fakefs"
@@ -205,7 +204,7 @@ func TestCountsOfDeleted(t *testing.T) {
 				}
 				nodetest.Pass(5 * time.Minute) // tombstones are collected
 				for _, l := range hosts {
-					if n, tombstones := l.Binding("flows" + option.CountsSuffix).State.Store.Len(); n > 3 || tombstones > 0 {
+					if n, tombstones := l.CountsStore("flows").Len(); n > 3 || tombstones > 0 {
 						t.Errorf("%s still has %d counts and %d deletes of counts", l.Config.Node, n, tombstones)
 					}
 				}
@@ -410,7 +409,7 @@ func TestCountsExpire(t *testing.T) {
 		nodetest.Pass(5 * time.Minute)
 		wantCounted(t, hosts, 1, nil)
 		for _, l := range hosts {
-			if entries, _ := l.Binding("flows" + option.CountsSuffix).State.Store.Len(); entries != 0 {
+			if entries, _ := l.CountsStore("flows").Len(); entries != 0 {
 				t.Errorf("%s still has %d counts", l.Config.Node, entries)
 			}
 		}

@@ -6,14 +6,14 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
-	"github.com/mapgossip/mapgossip/internal/reconcile"
+	"github.com/mapgossip/mapgossip/internal/counter"
 	"github.com/mapgossip/mapgossip/internal/sched/throttle"
 	"github.com/mapgossip/mapgossip/node/internal/detect"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
 // Some programs, such as rate limiters, reset a counter at the start of each time window (see
-// reconcile.Window). Another host's count belongs only in the window in which it was made. So each
+// counter.Window). Another host's count belongs only in the window in which it was made. So each
 // entry's time is converted to this host's clock, and the elements in which several hosts count are
 // published often.
 
@@ -32,9 +32,9 @@ func (x *countsFeature) report(c *counts, slot crdt.Slot) {
 	if t == nil || t.Windows() == nil || c.of.Direction == DirectionSend {
 		return
 	}
-	e, _ := c.store.State.Store.At(slot)
-	element, author, totals := reconcile.SplitCounts(e)
-	if key, err := t.HostKey(element); err == nil && !e.Deleted && author != reconcile.AuthorOf(t.Author()) {
+	e, _ := c.sums.Store.At(slot)
+	element, author, totals := counter.Split(e)
+	if key, err := t.HostKey(element); err == nil && !e.Deleted && author != counter.AuthorOf(t.Author()) {
 		t.Windows().Report(key, author, min(c.clocks.Earliest(e.Version.Member, e.Version.Time.Wall), x.host.Now()), totals)
 	}
 }
@@ -46,8 +46,7 @@ func (x *countsFeature) startWindows(c *counts) {
 		return
 	}
 	c.watched = true
-	c.store.Hooks = feature.KeyHooks{}
-	c.store.Hooks.Won.Add(func(_ *feature.Map, slot crdt.Slot, _ feature.Origin) { x.report(c, slot) })
+	c.arrived = func(slot crdt.Slot) { x.report(c, slot) }
 	lease := m.Lease(x.host.Loop.Visit) // An exchange saves and sends its counts itself.
 	x.host.Loop.Go(func() {
 		ctx, cancel := x.host.Loop.WithTimeout(context.Background(), math.MaxInt64)

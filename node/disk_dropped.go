@@ -5,8 +5,8 @@ import (
 	"strings"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/counter"
 	"github.com/mapgossip/mapgossip/internal/option"
-	"github.com/mapgossip/mapgossip/internal/reconcile"
 )
 
 // droppedMap is how releases up to 0.9.0 saved a past that no binding continued.
@@ -16,17 +16,17 @@ type droppedMap struct {
 	droppedStore
 	Counts *droppedStore `json:"counts,omitempty"`
 
-	Layout     string                 `json:"layout"` // Layout is the result of layoutOf.
-	Outline    string                 `json:"outline,omitempty"`
-	KeyBytes   int                    `json:"key_bytes"`
-	ValueBytes int                    `json:"value_bytes"`
-	Fields     *string                `json:"fields,omitempty"` // Releases up to 0.7.0 have only their checksum in Layout.
-	Counters   int                    `json:"counters,omitempty"`
-	Provenance []reconcile.Provenance `json:"provenance,omitempty"`
-	Counted    []string               `json:"counted,omitempty"`
-	Owners     bool                   `json:"owners,omitempty"`
-	Conversion savedConversion        `json:"conversion,omitzero"`
-	Dump       savedDump              `json:"dump,omitzero"`
+	Layout     string               `json:"layout"` // Layout is the result of layoutOf.
+	Outline    string               `json:"outline,omitempty"`
+	KeyBytes   int                  `json:"key_bytes"`
+	ValueBytes int                  `json:"value_bytes"`
+	Fields     *string              `json:"fields,omitempty"` // Releases up to 0.7.0 have only their checksum in Layout.
+	Counters   int                  `json:"counters,omitempty"`
+	Provenance []counter.Provenance `json:"provenance,omitempty"`
+	Counted    []string             `json:"counted,omitempty"`
+	Owners     bool                 `json:"owners,omitempty"`
+	Conversion savedConversion      `json:"conversion,omitzero"`
+	Dump       savedDump            `json:"dump,omitzero"`
 
 	// Either flag means that the map had stayed in the configuration. With Unfilled, the first scan
 	// was not over, and MatchesKernel is wrong.

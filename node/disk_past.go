@@ -9,8 +9,11 @@ import (
 	"strings"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/counter"
+	"github.com/mapgossip/mapgossip/internal/engine"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/reconcile"
+	"github.com/mapgossip/mapgossip/internal/restore"
 	"github.com/mapgossip/mapgossip/state"
 )
 
@@ -68,11 +71,11 @@ func (r pastReader) readEntries(name string, p *past) error {
 	skipsObsolete := proved && !shape.IsArray() // An array has few keys, and may need its tombstones.
 	err := r.read(name, *p.Entries, p.KeyBytes, func(e state.SavedEntry) error {
 		s := standingOf(e)
-		isObsolete := skipsObsolete && reconcile.IsObsolete(e.Entry, s, p.Progress.Floor)
+		isObsolete := skipsObsolete && restore.IsObsolete(e.Entry, s, p.Progress.Floor)
 		if isObsolete || p.entries.Behind.WouldExpire(e.Entry, opened.Expire) {
 			return nil
 		}
-		_, err := p.entries.Add(e.Entry, s, reconcile.LoaderNote(e.Note))
+		_, err := p.entries.Add(e.Entry, s, restore.LoaderNote(e.Note))
 		return err
 	})
 	r.migrateLoaderKeys(p)
@@ -87,8 +90,8 @@ func (r pastReader) migrateLoaderKeys(p *past) {
 		slot, known := p.entries.Store.Find(e.Key)
 		entry, _ := p.entries.Store.At(slot)
 		isListed := !e.Deleted && known && !entry.Deleted
-		if isListed && p.entries.LoaderNote(slot) == reconcile.NoteNone {
-			p.entries.SetLoaderNote(slot, reconcile.NoteWritten)
+		if isListed && p.entries.LoaderNote(slot) == restore.NoteNone {
+			p.entries.SetLoaderNote(slot, restore.NoteWritten)
 		}
 	}
 }
@@ -101,10 +104,10 @@ func (r pastReader) readCounts(name string, p *past) error {
 	if !has || !known || p.Counters == 0 {
 		return nil
 	}
-	sums := reconcile.NewCounts(p.KeyBytes, p.Counters, r.self, r.hlc, r.seed)
+	sums := counter.New(p.KeyBytes, p.Counters, r.self, r.hlc, r.seed)
 	p.counts = &pastCounts{sums: sums, entries: entries, known: true}
 	err := r.read(name, entries, was.KeyBytes, func(e state.SavedEntry) error { return sums.Restore(e.Entry, was.Progress.Floor) })
-	sums.Map.Store.Resume(was.Progress, sums.Map.Busy)
+	sums.Store.Resume(was.Progress, func(crdt.Slot) bool { return false })
 	return err
 }
 
@@ -145,10 +148,10 @@ func resumeProgress(store *crdt.Store, r crdt.Report) {
 }
 
 // standingOf returns what the kernel held in place of a saved entry.
-func standingOf(e state.SavedEntry) reconcile.Standing {
-	s := reconcile.Standing{Waiting: e.Standing == state.Waiting, Outlived: e.Standing == state.Outlived}
+func standingOf(e state.SavedEntry) restore.Standing {
+	s := restore.Standing{Waiting: e.Standing == state.Waiting, Outlived: e.Standing == state.Outlived}
 	for _, prior := range e.Priors {
-		s.Older = append(s.Older, reconcile.Content{Present: !prior.Absent, Value: bytes.Clone(prior.Value)})
+		s.Older = append(s.Older, engine.Content{Present: !prior.Absent, Value: bytes.Clone(prior.Value)})
 	}
 	return s
 }

@@ -20,7 +20,7 @@
 //   - Capture reports what programs change in the kernel map, as records.
 //   - To apply an entry is to write it into the kernel map.
 //   - A scan reads a whole kernel map and compares it with the store.
-//   - A key is unsettled while the order of its writes is unknown, see package reconcile.
+//   - A key is unsettled while the order of its writes is unknown, see package engine.
 //   - In anti-entropy, two members compare digests and exchange the entries that differ.
 //
 // # Types
@@ -93,7 +93,7 @@
 //
 // Members may have maps of different max_entries. Entries that do not fit stay in the store
 // until there is room; Member.Room counts them.
-// Then they follow as fast as the kernel takes them, see reconcile.Backlog.Retry.
+// Then they follow as fast as the kernel takes them, see policy.Backlog.Retry.
 //
 // # Deletes
 //
@@ -117,7 +117,7 @@
 // key on all members. With EvictLocal, the entry stays in the store and on the other
 // members. If all members evicted an entry, no program would ever delete it. So members drop
 // the oldest entries, which deletes no element, and a store has fewer than twice max_entries
-// of the largest map. See package lru, and lru_cache.go and lru_drop.go in package reconcile.
+// of the largest map. See package lru, and lru_cache.go and lru_drop.go in package policy.
 //
 // # Active and standby
 //
@@ -137,8 +137,8 @@
 // A per-CPU map has one value a key there, too, see MapOptions.PerCPU.
 //
 // Counters (the kind count) have a second store, because all hosts add to them at the same time:
-// what each host has added, see reconcile.Counts and counts.go. Programs that count in windows (count
-// since) set them to zero again and again: see reconcile.Window and hostmap.Windows.
+// what each host has added, see counter.Counts and counts.go. Programs that count in windows (count
+// since) set them to zero again and again: see counter.Window and hostmap.Windows.
 //
 // # Several kernel maps
 //
@@ -153,7 +153,7 @@
 // that stalls or fails: see package internal/disk, and disk_behind.go for the next start.
 //
 // With Config.CapturePins, a record stays in the kernel's ring until its change is on disk. The
-// next run reads the ring before its first scan, see restart_replay.go in package reconcile.
+// next run reads the ring before its first scan, see replay.go in package restore.
 //
 // Each map begins from a past, see begin.go. If that past proves what the kernel map had, programs
 // have made all differences since, and these changes get their versions in the first scan. Any other

@@ -91,7 +91,7 @@ func (hd *hostDrift) followNames() {
 		if moved || tables.Rows {
 			b.scan.Lost = b.scan.Lost || moved || tables.Unknown
 			save = true
-			b.State.Backlog.Retry(b.State.Backlog.Refused()+b.State.Backlog.Excused(), hd.clock.now())
+			b.State.Retry(b.State.Backlog.Refused()+b.State.Backlog.Excused(), hd.clock.now())
 		}
 	}
 	if confirmed {
@@ -158,7 +158,7 @@ func (hd *hostDrift) writeMoved(now int64) {
 		if importing || !hd.caughtUp(b, now) {
 			left = true
 		} else if b.Stage == feature.Live {
-			scheduled := b.State.Backlog.WriteMoved(fillStep, now)
+			scheduled := b.State.WriteMoved(fillStep, now)
 			left = left || scheduled > 0
 		}
 	}

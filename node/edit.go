@@ -8,12 +8,12 @@ import (
 	"net/netip"
 	"strings"
 
+	"github.com/mapgossip/mapgossip/internal/counter"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/operator/edit"
 	"github.com/mapgossip/mapgossip/internal/operator/finding"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/option/profile"
-	"github.com/mapgossip/mapgossip/internal/reconcile"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/node/status"
 )
@@ -171,7 +171,7 @@ func (n *Node) editable(ctx context.Context, mapName string) (*edit.Map, error) 
 	m := &edit.Map{Name: mapName}
 	var leased feature.Lease
 	var config MapConfig
-	var sums *reconcile.Counts
+	var sums *counter.Counts
 	if err := n.maps.withMap(ctx, mapName, func(b *binding) error {
 		switch {
 		case b.Kernel == nil || b.Stage != feature.Live:
@@ -206,7 +206,7 @@ func (n *Node) editable(ctx context.Context, mapName string) (*edit.Map, error) 
 		}
 		if b.counts != nil {
 			sums = b.counts.sums
-			if filled, why := n.cluster.Filled(b.counts.store.Name); !filled {
+			if filled, why := n.cluster.Filled(b.counts.name()); !filled {
 				m.CountsUnfilled = why
 			}
 		}
@@ -243,7 +243,7 @@ func profilePut(c MapConfig) profile.Put {
 
 // edit runs f on the event loop, where f may write to the map. It fails with feature.ErrReplaced if
 // the map is no longer live. It implements edit.Map.Call.
-func (rp *replicator) edit(ctx context.Context, m feature.Lease, sums *reconcile.Counts, f func(edit.Iteration)) error {
+func (rp *replicator) edit(ctx context.Context, m feature.Lease, sums *counter.Counts, f func(edit.Iteration)) error {
 	isLive := false
 	err := m.Call(ctx, func() {
 		isLive = m.Map.Stage == feature.Live

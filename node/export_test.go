@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 
+	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/disk"
 	"github.com/mapgossip/mapgossip/internal/option"
@@ -40,19 +41,20 @@ func (n *Node) Replica() gossip.Replica  { return replica{rp: n.replicator} }
 
 // The remaining methods must run on the event loop, or before Run.
 
-func (n *Node) Hooks() *feature.Hooks            { return n.on }
-func (n *Node) Lifetime() *lifetime.Lifetime     { return n.lifetime }
-func (n *Node) Bindings() []*feature.Map         { return n.maps.views }
-func (n *Node) Binding(name string) *feature.Map { return &n.maps.byName[name].Map }
-func (n *Node) Scanner() *detect.Scanner         { return n.scanner }
-func (n *Node) Scanning(name string) bool        { return n.maps.byName[name].scan.Scanning() }
-func (n *Node) EntriesName(name string) string   { return n.maps.byName[name].entries }
-func (n *Node) Promise() int64                   { return n.progress.promise }
-func (n *Node) ClockJumps() int                  { return len(n.drift.view.Earlier()) }
-func (n *Node) FollowedMaps() int                { return len(n.followers.maps) }
+func (n *Node) Hooks() *feature.Hooks               { return n.on }
+func (n *Node) Lifetime() *lifetime.Lifetime        { return n.lifetime }
+func (n *Node) Bindings() []*feature.Map            { return n.maps.views }
+func (n *Node) Binding(name string) *feature.Map    { return &n.maps.byName[name].Map }
+func (n *Node) Scanner() *detect.Scanner            { return n.scanner }
+func (n *Node) CountsStore(name string) *crdt.Store { return n.maps.byName[name].counts.store() }
+func (n *Node) Scanning(name string) bool           { return n.maps.byName[name].scan.Scanning() }
+func (n *Node) EntriesName(name string) string      { return n.maps.byName[name].entries }
+func (n *Node) Promise() int64                      { return n.progress.promise }
+func (n *Node) ClockJumps() int                     { return len(n.drift.view.Earlier()) }
+func (n *Node) FollowedMaps() int                   { return len(n.followers.maps) }
 
-func (n *Node) TakeBatch(b mapwatch.Batch)      { n.replicator.takeBatches(applyLimit, b) }
-func (n *Node) TakesShortcuts(name string) bool { return n.maps.byName[name].takesShortcuts() }
+func (n *Node) TakeBatch(b mapwatch.Batch) { n.replicator.takeBatches(applyLimit, b) }
+func (n *Node) IsPlain(name string) bool   { return n.maps.byName[name].mayMergeDuringWrites() }
 
 // Target returns the options in force for a map.
 func (n *Node) Target(name string) (MapConfig, bool) {

@@ -34,7 +34,7 @@ func TestBanOutlivesExpire(t *testing.T) {
 			m := b.Binding("flows")
 			e, _ := m.State.Store.Get(client)
 			e.Deleted, e.Value = true, nil
-			_, _, _ = m.State.Receive(e, a.Name, false, b.Kernel.Now())
+			_, _, _ = m.State.Receive(&e, a.Name, false, b.Kernel.Now())
 		}); err != nil {
 			t.Fatal(err)
 		}

@@ -5,9 +5,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/counter"
 	"github.com/mapgossip/mapgossip/internal/operator/finding"
 	"github.com/mapgossip/mapgossip/internal/operator/inspect"
-	"github.com/mapgossip/mapgossip/internal/reconcile"
+	"github.com/mapgossip/mapgossip/internal/restore"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/node/status"
 )
@@ -24,7 +25,7 @@ const (
 )
 
 // firstReads is the feature that ends the first read of each kernel map once the map is filled: it
-// reports what the read has done, and has the new keys stamped. See reconcile.FirstRead.
+// reports what the read has done, and has the new keys stamped. See restore.FirstRead.
 type firstReads struct {
 	host    feature.Host
 	maps    *table
@@ -47,7 +48,7 @@ func (f *firstReads) Subscribe(on *feature.Hooks) {
 		delete(f.starts, m)
 	})
 	on.Begun.Add(func(m *feature.Map) {
-		if m.State.Loader.Starting() { // The report about a kernel map ends when a loader replaces that map.
+		if m.State.Start.Loader.Starting() { // The report about a kernel map ends when a loader replaces that map.
 			f.host.Board.Clear(status.CodeFirstRead, m.Name)
 		}
 		delete(f.starts, m)
@@ -56,7 +57,7 @@ func (f *firstReads) Subscribe(on *feature.Hooks) {
 }
 
 func (f *firstReads) maintain(_ context.Context, m *feature.Map, now int64) {
-	read := &m.State.FirstRead
+	read := &m.State.Start.FirstRead
 	if m.Stage == feature.Live {
 		f.reportReleased(m)
 	}
@@ -78,7 +79,7 @@ func (f *firstReads) maintain(_ context.Context, m *feature.Map, now int64) {
 
 // followLoader reports the restored keys that the loader omits, and ends the loader's start.
 func (f *firstReads) followLoader(m *feature.Map, now int64) {
-	loader := &m.State.Loader
+	loader := &m.State.Start.Loader
 	s := f.starts[m]
 	if s == nil {
 		if loader.Starting() && f.host.Filled(m.Name) {
@@ -104,7 +105,7 @@ func (f *firstReads) followLoader(m *feature.Map, now int64) {
 
 // reportRestored adds to the report that the agent has restored keys which the loader omits.
 func (f *firstReads) reportRestored(m *feature.Map) {
-	n, keys := m.State.Loader.Omitted(loggedKeys)
+	n, keys := m.State.Start.Loader.Omitted(loggedKeys)
 	if n == 0 {
 		return
 	}
@@ -125,7 +126,7 @@ func (f *firstReads) recountRestored(m *feature.Map) {
 		return
 	}
 	r := f.shown(m)
-	n, _ := m.State.Loader.Omitted(0)
+	n, _ := m.State.Start.Loader.Omitted(0)
 	r.Restored = min(r.Restored, n)
 	if r == f.reports[m] {
 		return
@@ -143,11 +144,11 @@ func (f *firstReads) shown(m *feature.Map) status.FirstRead {
 	if len(f.host.Board.OfMap(m.Name).OfCode(status.CodeFirstRead)) > 0 {
 		return f.reports[m]
 	}
-	return status.FirstRead{At: time.Unix(0, m.State.FirstRead.Began()).UTC()}
+	return status.FirstRead{At: time.Unix(0, m.State.Start.FirstRead.Began()).UTC()}
 }
 
 // reportGuesses adds to the report that the agent has judged counters without the option loader.
-func (f *firstReads) reportGuesses(m *feature.Map, g reconcile.Guesses) {
+func (f *firstReads) reportGuesses(m *feature.Map, g counter.Guesses) {
 	if g.Elements == 0 {
 		return
 	}
@@ -164,13 +165,13 @@ func keepsKeys(c MapConfig) bool { return c.Direction == DirectionReceive || c.E
 
 // reportReleased reports the keys that have reached the cluster because keepsKeys has become false.
 func (f *firstReads) reportReleased(m *feature.Map) {
-	keys, example := m.State.FirstRead.TakeReleased()
+	keys, example := m.State.Start.FirstRead.TakeReleased()
 	if keys > 0 {
 		f.host.Board.Report(finding.KeysReleased(m.Name, keys), "added", keys, "added_key", inspect.KeyText(m.Kernel, m.DeclaredKey(), example))
 	}
 }
 
-func (f *firstReads) report(m *feature.Map, o reconcile.Outcome) {
+func (f *firstReads) report(m *feature.Map, o restore.Outcome) {
 	if !f.shared(m.Name) {
 		o.Added = 0
 	}
@@ -183,7 +184,7 @@ func (f *firstReads) report(m *feature.Map, o reconcile.Outcome) {
 		}
 		return inspect.KeyText(m.Kernel, m.DeclaredKey(), key)
 	}
-	r := status.FirstRead{At: time.Unix(0, m.State.FirstRead.Began()).UTC(), Replaced: o.Replaced, Deleted: o.Deleted, Added: o.Added,
+	r := status.FirstRead{At: time.Unix(0, m.State.Start.FirstRead.Began()).UTC(), Replaced: o.Replaced, Deleted: o.Deleted, Added: o.Added,
 		Example: text(o.Lost, o.Replaced+o.Deleted), AddedExample: text(o.New, o.Added)}
 	f.reports[m] = r
 	f.host.Board.Report(finding.FirstRead(m.Name, r), "replaced", o.Replaced, "deleted", o.Deleted, "added", o.Added,

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/engine/policy"
 	"github.com/mapgossip/mapgossip/internal/operator/inspect"
 	"github.com/mapgossip/mapgossip/internal/reconcile"
 	"github.com/mapgossip/mapgossip/internal/sched/loop"
@@ -19,7 +20,7 @@ import (
 
 // newBinding returns a binding for a map of that shape, without a Node.
 func newBinding(shape mapwatch.Shape) *binding {
-	return &binding{Map: feature.Map{Shape: shape, State: reconcile.New(shape, reconcile.Options{}, "self", crdt.NewClock(time.Hour), maphash.MakeSeed())}}
+	return &binding{Map: feature.Map{Shape: shape, State: reconcile.New(shape, policy.Options{}, "self", crdt.NewClock(time.Hour), maphash.MakeSeed())}}
 }
 
 const benchEntries = 1 << 20
@@ -32,7 +33,7 @@ func filledBinding(b *testing.B) *binding {
 	m := newBinding(mapwatch.Shape{KeyBytes: 8, ValueBytes: 64})
 	for i := range benchEntries {
 		e := crdt.Entry{Key: benchKey(i), Value: make([]byte, 64), Version: crdt.Version{Time: crdt.Timestamp{Wall: 1}, Member: "other"}}
-		if _, _, err := m.State.Receive(e, "other", false, 1); err != nil {
+		if _, _, err := m.State.Receive(&e, "other", false, 1); err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -65,7 +66,7 @@ func BenchmarkFollowCaptured(b *testing.B) {
 			for b.Loop() {
 				for range 512 {
 					c = mapwatch.Change{Kind: mapwatch.Updated, Key: benchKey(at), Value: value, Captured: clocks.now()}
-					if slot, won := bound.State.Record(c, clocks.wall(c.Captured), c.Captured); won {
+					if slot, won := bound.State.Record(&c, clocks.wall(c.Captured), c.Captured); won {
 						for _, f := range bound.Hooks.Won {
 							f(&bound.Map, slot, feature.Origin{Captured: &c})
 						}

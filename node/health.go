@@ -162,7 +162,7 @@ func (h *health) missing(b *binding) gossip.Missing {
 // undecided counts the keys in which this host may differ from the others even after a complete
 // exchange: the store has not merged their entries, or lacks a change of the kernel map.
 func (h *health) undecided(b *binding) int {
-	keys := len(b.futures) + b.State.Conns.Preexisting.Disputes() + b.State.FirstRead.Disputes()
+	keys := len(b.futures) + b.State.Conns.Preexisting.Disputes() + b.State.Start.FirstRead.Disputes()
 	unsettled := &b.State.Unsettled
 	if h.capture.Watermark() == 0 || (unsettled.Len() > 0 && unsettled.PendingFor(h.clock.now()) > unsettledLimit) {
 		keys += unsettled.Len()

@@ -8,8 +8,8 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/advisor"
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
+	"github.com/mapgossip/mapgossip/internal/counter"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
-	"github.com/mapgossip/mapgossip/internal/reconcile"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/node/status"
 )
@@ -116,7 +116,7 @@ func (v *verdict) noteCounts(m hostmap.Map) {
 // mayHaveCopies reports whether the counters of b may have numbers of other hosts from before its hold.
 func (bd *binder) mayHaveCopies(b *binding) bool {
 	v := bd.maps.verdicts[b.Name]
-	return v != nil && v.HadCounts && v.ID == b.Shape.ID && reconcile.Loader(b.Loader) != reconcile.LoaderFresh
+	return v != nil && v.HadCounts && v.ID == b.Shape.ID && counter.Loader(b.Loader) != counter.LoaderFresh
 }
 
 // holdBack closes a map for a hold, or changes the hold of a closed map. It reads the kernel map no

@@ -130,7 +130,7 @@ func TestCostOfPlainEntries(t *testing.T) {
 				}
 			}
 			_ = n.Call(t.Context(), func() {
-				if !n.TakesShortcuts("flows") {
+				if !n.IsPlain("flows") {
 					t.Error("a feature wants to see single keys, or the map does not count as plain")
 				}
 			})

@@ -5,11 +5,12 @@ import (
 	"slices"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/counter"
 	"github.com/mapgossip/mapgossip/internal/field/convert"
 	"github.com/mapgossip/mapgossip/internal/field/outline"
 	"github.com/mapgossip/mapgossip/internal/field/schema"
 	"github.com/mapgossip/mapgossip/internal/option"
-	"github.com/mapgossip/mapgossip/internal/reconcile"
+	"github.com/mapgossip/mapgossip/internal/restore"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
@@ -21,8 +22,8 @@ import (
 // A past proves that a kernel map had its entries only if mapMeta.Boot is set.
 type past struct {
 	mapMeta
-	entries reconcile.Past // entries.Store is nil if the entries are unknown.
-	counts  *pastCounts    // counts is nil if the counts are unknown.
+	entries restore.Past // entries.Store is nil if the entries are unknown.
+	counts  *pastCounts  // counts is nil if the counts are unknown.
 	// outdated means that the disk had stalled, so the agent may have written to another kernel map since.
 	outdated bool
 	refills  bool // See binding.refills.
@@ -30,7 +31,7 @@ type past struct {
 
 // pastCounts is the part of a past that a map with count fields has.
 type pastCounts struct {
-	sums      *reconcile.Counts
+	sums      *counter.Counts
 	entries   string // entries is the name of the shares in the state directory.
 	known     bool   // See counts.known.
 	inherited bool   // See counts.checksInherited.
@@ -92,9 +93,9 @@ func (p *past) describeIn(all map[string]mapMeta, name string) {
 	if p.counts == nil {
 		return
 	}
-	shape := reconcile.CountsShape(p.KeyBytes, p.Counters)
+	shape := counter.Shape(p.KeyBytes, p.Counters)
 	all[name+option.CountsSuffix] = mapMeta{Type: shape.Type, KeyBytes: shape.KeyBytes, ValueBytes: shape.ValueBytes, Fields: p.Fields, Outline: p.Outline,
-		Entries: &p.counts.entries, Progress: p.counts.sums.Map.Store.Progress().Report(), Released: p.Released}
+		Entries: &p.counts.entries, Progress: p.counts.sums.Store.Progress().Report(), Released: p.Released}
 }
 
 // pasts keeps the pasts that no binding continues, for Config.ForgetAfter: those of maps that were
@@ -168,7 +169,7 @@ func (all *pasts) expire() {
 			p.release()
 		}
 		if !wanted && p.Owners { // Connections keep their age only across a change of the fields.
-			p.entries = reconcile.Past{}
+			p.entries = restore.Past{}
 		}
 		return time.Duration(now-p.ClosedAt) > all.keep
 	})

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -65,9 +64,9 @@ type progress struct {
 }
 
 // resume restores the watermark that a map's past has published, so that this run gives no change an older timestamp.
-func (pr *progress) resume(b *binding) {
-	pr.promise = max(pr.promise, b.State.Store.Progress().Has(pr.self))
-	b.State.Stamps.SetWatermark(pr.promise)
+func (pr *progress) resume(l ledger) {
+	pr.promise = max(pr.promise, l.store().Progress().Has(pr.self))
+	l.stamps().Promise(pr.promise)
 }
 
 // leave records that the other members need no longer keep tombstones for this member, except for the maps that askToWait
@@ -75,18 +74,18 @@ func (pr *progress) resume(b *binding) {
 func (pr *progress) leave(forGood, keepsState bool) {
 	pr.forgetful = !forGood && !keepsState
 	pr.promise = max(pr.promise, pr.clock.wall(pr.clock.now()))
-	for b := range pr.maps.stores() {
-		p := b.State.Store.Progress()
+	for l := range pr.maps.ledgers() {
+		p := l.store().Progress()
 		p.Update(pr.self, pr.promise, pr.promise, nil, pr.forgetAfter, true)
-		b.State.Stamps.SetWatermark(pr.promise)
+		l.stamps().Promise(pr.promise)
 		p.Remove(pr.self, pr.promise)
-		pr.askToWait(b)
+		pr.askToWait(l)
 	}
 }
 
 // askToWait asks the other members to keep the tombstones of a map, if this member is stopping and its next run needs them.
-func (pr *progress) askToWait(b *binding) {
-	if pr.forgetful && b.State.List.NeedsTombstones() {
+func (pr *progress) askToWait(l ledger) {
+	if b, isMap := l.(*binding); isMap && pr.forgetful && b.State.List.NeedsTombstones() {
 		b.State.Store.Progress().StopStateless(pr.self)
 	}
 }
@@ -129,7 +128,7 @@ func (pr *progress) update() {
 	pr.ticks++
 	every := max(1, int(min(pr.cluster.MarkStep(), pr.minAge)/updatesPerStep/feature.Tick))
 	for i, b := range pr.maps.all {
-		if (pr.ticks+i)%every != 0 || b.State.Unsettled.MayBackdate() {
+		if (pr.ticks+i)%every != 0 || b.State.Start.MayBackdate() {
 			continue
 		}
 		if (b.announcement == knownFromStart || b.announcement == announcedLate) && (b.Stage == feature.Live || b.Stage == feature.Waiting) {
@@ -137,53 +136,18 @@ func (pr *progress) update() {
 			waits := waits || pr.holdsTombstones(b, boot)
 			pr.updateMap(b, wall, waits, mayDrop && b.crowded())
 			if b.counts != nil {
-				pr.updateMap(b.counts.store, wall, waits, mayDrop && b.counts.store.crowded())
+				pr.updateMap(b.counts, wall, waits, mayDrop && b.counts.churns())
 			}
 		}
 	}
 }
 
-// crowded reports whether the map has too many tombstones to wait for absent members.
-func (b *binding) crowded() bool { return b.churns() || b.State.LRU.Cache.Crowded() }
-
-// churns reports whether programs delete so much that tombstones would take most of the memory.
-func (b *binding) churns() bool {
-	if list := b.countedList(); list != nil {
-		return list.churns()
-	}
-	_, tombstones := b.State.Store.Len()
-	size := cmp.Or(b.Shape.MaxEntries, b.State.List.Lasting()) // A map that began closed has no size.
-	return tombstones > feature.TombstoneLimit(size)
-}
-
-// countedList returns the map whose counts b stores, if b has the reset of one of that map's lasting
-// deletes, or else nil. The reset must last as long, also if the key has been inserted again.
-func (b *binding) countedList() *binding {
-	list := b.countsOf
-	if list == nil || list.State.List.Lasting() == 0 || list.counts.sums.LastDelete() <= list.State.Store.Progress().Floor() {
-		return nil
-	}
-	return list
-}
-
-// spareLasting lowers a floor so that the map's lasting tombstones stay. It may read the whole store.
-func (b *binding) spareLasting(floor int64) int64 {
-	if list := b.countedList(); list != nil {
-		return min(floor, list.State.Store.Progress().Floor())
-	}
-	lasting := b.State.List.Lasting()
-	if lasting == 0 {
-		return floor
-	}
-	return min(floor, max(b.State.Store.FloorKeeping(lasting), b.State.LRU.Cache.DroppedUpTo()))
-}
-
 // updateMap updates the watermarks of one map, and collects the tombstones that all members have. If waits is set, seeds that
 // have never answered, or members with another layout, block the collection. If crowded is set, the map has too many tombstones,
 // and neither they nor absent members block it.
-func (pr *progress) updateMap(b *binding, wall int64, waits, crowded bool) {
-	alive, left := pr.cluster.Taking(b.Name)
-	p := b.State.Store.Progress()
+func (pr *progress) updateMap(l ledger, wall int64, waits, crowded bool) {
+	alive, left := pr.cluster.Taking(l.name())
+	p := l.store().Progress()
 	for member, at := range left {
 		p.Remove(member, min(at.UnixNano(), wall)) // this host's clock may have been ahead
 	}
@@ -199,7 +163,7 @@ func (pr *progress) updateMap(b *binding, wall int64, waits, crowded bool) {
 		for _, m := range p.Report().Marks {
 			if _, there := alive[m.Member]; m.Member != pr.self && p.WaitsFor(m.Member, wall, pr.forgetAfter) && !there {
 				pr.log.Warn("too many tombstones to wait for a member that is gone: when that member returns, it takes the cluster's state",
-					"map", b.Name, "member", m.Member)
+					"map", l.name(), "member", m.Member)
 				p.Remove(m.Member, wall)
 			}
 		}
@@ -207,7 +171,7 @@ func (pr *progress) updateMap(b *binding, wall int64, waits, crowded bool) {
 	away := func(m crdt.Mark) bool {
 		return wall-m.Out < int64(pr.forgetAfter) && !p.WaitsFor(m.Member, wall, pr.forgetAfter)
 	}
-	if b.churns() && !slices.ContainsFunc(p.Report().Marks, away) {
+	if l.churns() && !slices.ContainsFunc(p.Report().Marks, away) {
 		age = min(age, churnAge)
 	}
 	if pr.clock.confirmed() {
@@ -215,33 +179,33 @@ func (pr *progress) updateMap(b *binding, wall int64, waits, crowded bool) {
 	}
 	p.SetStep(min(pr.cluster.MarkStep(), age/markSteps, pr.forgetAfter/markSteps))
 	p.Update(pr.self, wall, pr.promise, heard, pr.forgetAfter, waits)
-	pr.askToWait(b)
-	b.State.Stamps.SetWatermark(pr.promise)
+	pr.askToWait(l)
+	l.stamps().Promise(pr.promise)
 	stable, reported, _ := p.Stable(wall, pr.forgetAfter)
 	for member, has := range p.Stateless(wall, pr.forgetAfter) {
 		if _, there := alive[member]; !crowded || there || member == pr.self {
 			stable = min(stable, has)
 			continue
 		}
-		f := status.Finding{Code: status.CodeTombstonesDropped, Map: b.Name, Member: member, Remedy: "empty its map before its agent starts, or deleted entries can come back",
-			Evidence: "map " + b.Name + ": too many tombstones to wait for a member that stopped without state (" + member + ")"}
+		f := status.Finding{Code: status.CodeTombstonesDropped, Map: l.name(), Member: member, Remedy: "empty its map before its agent starts, or deleted entries can come back",
+			Evidence: "map " + l.name() + ": too many tombstones to wait for a member that stopped without state (" + member + ")"}
 		pr.board.Report(f)
 		p.Release(member, wall)
 	}
+	state := l.replication()
 	floor := min(stable, reported-int64(age))
-	if step := int64(min(age/floorSteps, maxFloorStep)); floor >= max(p.Floor(), b.allowedFloor)+step {
-		b.allowedFloor = floor
-		b.State.Store.RaiseFloor(b.spareLasting(floor), pr.busy(&b.Map))
-		b.State.Stamps.SetWatermark(pr.promise)
+	if step := int64(min(age/floorSteps, maxFloorStep)); floor >= max(p.Floor(), state.allowedFloor)+step {
+		state.allowedFloor = floor
+		l.store().RaiseFloor(l.spareLasting(floor), pr.busy(l))
+		l.stamps().Promise(pr.promise)
 	}
-	b.State.Store.Collect(pr.busy(&b.Map))
+	l.store().Collect(pr.busy(l))
 }
 
-// busy returns a test for the tombstones that must stay although they are old enough to be collected. For example, the tombstone
-// of a connection has the time of the connection's last use, so it can be old enough before it was even sent.
-func (pr *progress) busy(b *feature.Map) func(crdt.Slot) bool {
-	sent := pr.clock.now() - int64(feature.Tick)
-	return func(slot crdt.Slot) bool { return b.State.Backlog.ChangedSince(slot, sent) || b.State.Busy(slot) }
+// busy returns a test for the tombstones that must stay although they are old enough to be collected.
+func (pr *progress) busy(l ledger) func(crdt.Slot) bool {
+	now := pr.clock.now()
+	return func(slot crdt.Slot) bool { return l.keepsTombstone(slot, now) }
 }
 
 // raiseFloorToDropped collects the tombstones by which old entries were trimmed from an LRU map's store, as far as all members
@@ -250,8 +214,8 @@ func (pr *progress) raiseFloorToDropped(b *feature.Map, now int64) {
 	p := b.State.Store.Progress()
 	stable, _, _ := p.Stable(pr.clock.wall(now), pr.forgetAfter)
 	if floor := min(stable, b.State.LRU.Cache.DroppedUpTo()); floor > p.Floor() {
-		b.State.Store.RaiseFloor(floor, pr.busy(b))
-		b.State.Stamps.SetWatermark(pr.promise)
+		b.State.Store.RaiseFloor(floor, pr.busy(pr.maps.bindingOf(b)))
+		b.State.Stamps.Promise(pr.promise)
 	}
 }
 
@@ -276,14 +240,15 @@ func (pr *progress) heldBackBy(b *binding, wall int64) string {
 }
 
 // learn merges what another member reported of its progress. See crdt.Store.Learn.
-func (pr *progress) learn(b *binding, r crdt.Report, complete bool) {
+func (pr *progress) learn(l ledger, r crdt.Report, complete bool) {
 	wall := pr.clock.wall(pr.clock.now())
 	believed := wall + int64(maxPromise)
 	if pr.clock.confirmed() { // the earlier run cannot have promised more
 		believed = wall + int64(pr.clock.maxSkew)
 	}
+	state := l.replication()
 	for _, m := range r.Marks {
-		b.ranBefore = b.ranBefore || (m.Member == pr.self && pr.isOfEarlierRun(m))
+		state.ranBefore = state.ranBefore || (m.Member == pr.self && pr.isOfEarlierRun(m))
 		// Another member knows a later watermark of this member, which an earlier run published before its state was lost. Adopt
 		// that watermark. If this host's clock is behind, both runs stamp their changes just after it, so a random offset keeps
 		// their versions apart.
@@ -291,12 +256,14 @@ func (pr *progress) learn(b *binding, r crdt.Report, complete bool) {
 			pr.promise = has + 1 + pr.random.Int64N(int64(time.Millisecond))
 		}
 	}
-	pr.warnOfForgotten(b, r)
-	if complete {
-		b.State.FirstRead.Exchanged()
+	if b, isMap := l.(*binding); isMap {
+		pr.warnOfForgotten(b, r)
+		if complete {
+			b.State.Start.FirstRead.Exchanged()
+		}
 	}
-	b.State.Store.Learn(r, complete, wall, pr.busy(&b.Map))
-	b.State.Stamps.SetWatermark(pr.promise)
+	l.store().Learn(r, complete, wall, pr.busy(l))
+	l.stamps().Promise(pr.promise)
 }
 
 // isOfEarlierRun reports whether a mark of this member shows a stop, or a watermark from before this run's first one.
@@ -337,8 +304,8 @@ func (n *Node) Remove(ctx context.Context, member string) error {
 	known := n.cluster.Knew(member)
 	if err := n.loop.Call(ctx, func() {
 		wall := n.clock.wall(n.clock.now())
-		for b := range n.maps.stores() {
-			p := b.State.Store.Progress()
+		for l := range n.maps.ledgers() {
+			p := l.store().Progress()
 			if p.Knows(member) {
 				known = true
 				p.Remove(member, wall)

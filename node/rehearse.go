@@ -10,10 +10,10 @@ import (
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/advisor/audit"
 	"github.com/mapgossip/mapgossip/internal/advisor/rehearsal"
+	"github.com/mapgossip/mapgossip/internal/engine"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/operator/finding"
 	"github.com/mapgossip/mapgossip/internal/operator/inspect"
-	"github.com/mapgossip/mapgossip/internal/reconcile"
 	"github.com/mapgossip/mapgossip/node/internal/lifetime"
 )
 
@@ -175,7 +175,7 @@ func (r *mapReader) Refer(link int, e crdt.Entry) (key []byte, fits bool) {
 
 func (r *mapReader) Has(e crdt.Entry) bool {
 	found, _ := r.b.Kernel.Contents(e.Key)
-	return slices.ContainsFunc(found, func(c reconcile.Content) bool { return c.Present }) || r.b.Kernel.Unlisted(e.Key, e.Value).Present
+	return slices.ContainsFunc(found, func(c engine.Content) bool { return c.Present }) || r.b.Kernel.Unlisted(e.Key, e.Value).Present
 }
 
 func (r *mapReader) MayEvict(slot crdt.Slot, e crdt.Entry) bool {

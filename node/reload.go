@@ -10,7 +10,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/option"
-	"github.com/mapgossip/mapgossip/internal/reconcile"
+	"github.com/mapgossip/mapgossip/internal/restore"
 	"github.com/mapgossip/mapgossip/internal/sys/parsecache"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 	"github.com/mapgossip/mapgossip/node/internal/lifetime"
@@ -339,7 +339,7 @@ func (bd *binder) drop(ctx context.Context, b *binding, why error) {
 func (bd *binder) dropFromCluster(ctx context.Context, b *binding) error {
 	err := bd.cluster.Drop(ctx, b.Name)
 	if b.counts != nil {
-		err = errors.Join(err, bd.cluster.Drop(ctx, b.counts.store.Name))
+		err = errors.Join(err, bd.cluster.Drop(ctx, b.counts.name()))
 	}
 	return err
 }
@@ -377,7 +377,7 @@ func (bd *binder) keepPast(b *binding, wanted bool) {
 	case p.counts != nil:
 		// A pattern has ended the map, so a later pin of that name is unrelated. But the kernel map
 		// may have got another pin.
-		p.entries = reconcile.Past{}
+		p.entries = restore.Past{}
 		bd.pasts.setAside(p)
 	}
 }

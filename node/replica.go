@@ -16,19 +16,19 @@ type replica struct {
 	onLoop bool // the caller is on the event loop, see Together
 }
 
-// with calls f with the map of that name. It must run on the event loop.
-func (r replica) with(name string, f func(*binding)) error {
-	b := r.rp.maps.byName[name]
-	if b == nil {
+// with calls f with the store of that name. It must run on the event loop.
+func (r replica) with(name string, f func(ledger)) error {
+	l := r.rp.maps.ledger(name)
+	if l == nil {
 		return fmt.Errorf("map %s is not replicated here", name)
 	}
-	f(b)
+	f(l)
 	return nil
 }
 
-// visit runs f with the map of that name on the event loop. f must cause nothing that would have to be saved, sent or written to
+// visit runs f with the store of that name on the event loop. f must cause nothing that would have to be saved, sent or written to
 // the kernel.
-func (r replica) visit(ctx context.Context, name string, f func(*binding)) (err error) {
+func (r replica) visit(ctx context.Context, name string, f func(ledger)) (err error) {
 	if r.onLoop {
 		return r.with(name, f)
 	}
@@ -47,8 +47,8 @@ func (r replica) Together(ctx context.Context, fn func(gossip.Stores)) error {
 // deleted and forgotten, unless the map has lately refused entries from the future.
 func (r replica) Merge(ctx context.Context, name string, from gossip.Sender, entries []crdt.Entry) (deleted []crdt.Entry, err error) {
 	for {
-		merge := func(b *binding) {
-			handled, tombstones := r.rp.merge(b, from, entries)
+		merge := func(l ledger) {
+			handled, tombstones := r.rp.merge(l, from, entries)
 			entries, deleted = entries[handled:], append(deleted, tombstones...)
 		}
 		stopped := r.rp.loop.CallSoon(ctx, r.rp.catchUp, func() { err = r.with(name, merge) })
@@ -68,20 +68,26 @@ func (r replica) Idle() bool { return r.rp.loop.Idle() }
 
 // Learn merges what another member reported of its progress. See crdt.Store.Learn.
 func (r replica) Learn(ctx context.Context, name string, report crdt.Report, complete bool) error {
-	return r.visit(ctx, name, func(b *binding) { r.rp.progress.learn(b, report, complete) })
+	return r.visit(ctx, name, func(l ledger) { r.rp.progress.learn(l, report, complete) })
 }
 
 // Read calls fn with the store of a map. fn must not keep it.
 func (r replica) Read(ctx context.Context, name string, fn func(*crdt.Store)) error {
-	return r.visit(ctx, name, func(b *binding) { fn(b.State.Store) })
+	return r.visit(ctx, name, func(l ledger) { fn(l.store()) })
 }
 
 // Store returns the store of a map that the event loop spreads changes of. Other goroutines use Read.
-func (r replica) Store(name string) *crdt.Store { return r.rp.maps.byName[name].State.Store }
+func (r replica) Store(name string) *crdt.Store { return r.rp.maps.ledger(name).store() }
 
 // Inspect is Read with a function that reports why the kernel map lacks an entry.
 func (r replica) Inspect(ctx context.Context, name string, fn func(*crdt.Store, func(crdt.Slot) (pending, evicted bool))) error {
-	return r.visit(ctx, name, func(b *binding) { fn(b.State.Store, b.State.Backlog.Lacks) })
+	return r.visit(ctx, name, func(l ledger) {
+		lacks := func(crdt.Slot) (pending, evicted bool) { return false, false }
+		if b, isMap := l.(*binding); isMap {
+			lacks = b.State.Backlog.Lacks
+		}
+		fn(l.store(), lacks)
+	})
 }
 
 // Copy returns what this member has of a key.

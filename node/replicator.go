@@ -9,6 +9,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/engine"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/reconcile"
 	"github.com/mapgossip/mapgossip/internal/sched/loop"
@@ -44,7 +45,7 @@ type replicator struct {
 	dumper *dumper
 	disk   interface {
 		metaWriter
-		save(*binding, []crdt.Slot)
+		save(ledger, []crdt.Slot)
 		endApply()
 		maintain(context.Context)
 	}
@@ -56,7 +57,7 @@ type replicator struct {
 	}
 	progress interface {
 		update()
-		learn(b *binding, r crdt.Report, complete bool)
+		learn(l ledger, r crdt.Report, complete bool)
 	}
 	drift interface {
 		followClocks()
@@ -121,8 +122,8 @@ func (rp *replicator) run(ctx context.Context) {
 func (rp *replicator) finishIteration() {
 	defer rp.scope.reset()
 	for _, b := range rp.scope.visited() {
-		if b.Kernel != nil && b.State.Backlog.Retrying() { // The kernel map may have capacity again for entries that it has refused.
-			b.State.Backlog.Retry(0, rp.clock.now())
+		if b.Kernel != nil && b.State.Retrying() { // The kernel map may have capacity again for entries that it has refused.
+			b.State.Retry(0, rp.clock.now())
 		}
 	}
 	for _, b := range rp.scope.visited() {
@@ -210,9 +211,22 @@ func (rp *replicator) carryOutMap(b *binding, writes int, merging *merger) {
 			f(&b.Map, r)
 		}
 	}
-	b.writing = b.Kernel != nil && b.State.Backlog.Writing()
+	b.writing = b.Kernel != nil && b.State.Queued() > 0
 	if wrote { // Without this note, the next run would mistake a write that a program has undone for one that was never made.
 		rp.disk.endApply()
+	}
+}
+
+// carryOutCounts saves and sends the changes of a map's counts.
+func (rp *replicator) carryOutCounts(c *counts) {
+	changes := c.sums.TakeChanges()
+	if len(changes.Save) == 0 {
+		return
+	}
+	rp.loop.Step()
+	rp.disk.save(c, changes.Save)
+	if len(changes.Spread) > 0 {
+		rp.cluster.Spread(c.name(), changes.Spread, changes.From)
 	}
 }
 
@@ -223,7 +237,7 @@ func (rp *replicator) apply(b *binding, r reconcile.Ready, merging *merger) {
 		f(&b.Map, r)
 	}
 	if ops := r.Write; merging.overlaps() {
-		merging.mergeDuring(func() { b.Kernel.Apply(ops) })
+		merging.mergeDuring(b, func() { b.Kernel.Apply(ops) })
 	} else {
 		b.Kernel.Apply(ops)
 	}
@@ -271,7 +285,7 @@ func (rp *replicator) settle(upto, now int64) {
 // retryRefused tries some refused writes again, even if the kernel map seems to be full.
 func retryRefused(_ context.Context, b *feature.Map, now int64) {
 	if b.Kernel != nil {
-		b.State.Backlog.Retry(retryLeast, now)
+		b.State.Retry(retryLeast, now)
 	}
 }
 
@@ -293,20 +307,11 @@ func (rp *replicator) lookUpIn(maps ...*feature.Map) {
 			continue
 		}
 		b.State.Conns.LastLookups.Admit(feature.LookupLimit)
-		due := b.State.Unsettled.DueLookups(feature.LookupLimit, rp.clock.now())
+		due := b.State.DueLookups(feature.LookupLimit, rp.clock.now())
 		all := rp.lookUpAll(b, due)
 		// The clock is read once, after all lookups. With an earlier time, a key could be settled
 		// before its records have arrived.
-		at := rp.clock.now()
-		suspectsDelete := false
-		for i, key := range due {
-			if found := all[i]; found != nil {
-				b.State.Unsettled.LookedUp(key, found[0], at, found[1:]...)
-				suspectsDelete = suspectsDelete || b.State.SuspectsDelete(key)
-			} else {
-				b.State.Unsettled.Unreadable(key, at)
-			}
-		}
+		suspectsDelete := b.State.LookedUp(due, all, rp.clock.now())
 		// A map that has evicted a key is still full after the lookup that has missed the key.
 		if suspectsDelete && b.Kernel.MayEvict() {
 			b.State.Capacity.MayHaveEvicted()
@@ -340,7 +345,7 @@ func (rp *replicator) confirm(b *binding, slots []crdt.Slot) {
 			found, _ = rp.lookUp(b, e.Key, found...)
 		}
 		if found != nil {
-			b.State.Confirm(slots[i], found[0], now, found[1:]...)
+			b.State.Confirm(slots[i], found, now)
 		}
 	}
 }
@@ -360,7 +365,7 @@ func (rp *replicator) confirmFound(b *binding, keys []string) {
 
 // lookUpAll is lookUp for many unsettled keys, in batches where the map allows that. The result for
 // an unreadable key is nil.
-func (rp *replicator) lookUpAll(b *binding, keys []string) [][]reconcile.Content {
+func (rp *replicator) lookUpAll(b *binding, keys []string) [][]engine.Content {
 	for _, f := range rp.on.LookingUp {
 		f(&b.Map, keys)
 	}
@@ -380,7 +385,7 @@ func (rp *replicator) lookUpAll(b *binding, keys []string) [][]reconcile.Content
 // made, and counts as the first. Without last, one read suffices if it returns what the kernel map
 // is expected to hold. If the CPUs of a per-CPU map have different values, lookUp returns the value
 // of each. It returns false after four reads without a match, or if the kernel returns an error.
-func (rp *replicator) lookUp(b *binding, key []byte, last ...reconcile.Content) ([]reconcile.Content, bool) {
+func (rp *replicator) lookUp(b *binding, key []byte, last ...engine.Content) ([]engine.Content, bool) {
 	rp.loop.Step()
 	for range 4 {
 		found, err := b.Kernel.Contents(key)
@@ -408,15 +413,15 @@ func (rp *replicator) housekeep(ctx context.Context) {
 	rp.clock.compare(rp.cluster, rp.log)
 	now := rp.clock.now()
 	rp.drift.writeMoved(now)
-	rp.capture.advance(reconcile.IdleWatermark, rp.on.WantsBarrier) // The watermark of an idle host must advance, too.
+	rp.capture.advance(engine.IdleWatermark, rp.on.WantsBarrier) // The watermark of an idle host must advance, too.
 	rp.progress.update()
 	for _, f := range rp.on.Tick {
 		f(now)
 	}
 	rp.drift.followNames()
 	rp.pinChecks.run(rp.clock.now, func() { rp.binder.bindDue(ctx) })
-	for b := range rp.maps.stores() {
-		b.futures.Forget(now-rp.clock.futureWindow(), rp.clock.wall(now)+int64(rp.clock.maxSkew))
+	for l := range rp.maps.ledgers() {
+		l.replication().futures.Forget(now-rp.clock.futureWindow(), rp.clock.wall(now)+int64(rp.clock.maxSkew))
 	}
 	for _, b := range rp.maps.all {
 		for _, f := range rp.on.Maintain {

@@ -119,7 +119,7 @@ func (n *Node) awaitScan(ctx context.Context, mapName string, b *binding, reques
 	var report ScanReport
 	open, since := -1, int64(0)
 	err := n.loop.WaitUntil(ctx, func() bool {
-		b.State.Backlog.CountWritten(f)
+		b.State.CountWritten(f)
 		now := n.clock.now()
 		if f.Open != open {
 			open, since = f.Open, now

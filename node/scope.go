@@ -2,9 +2,7 @@ package node
 
 import (
 	"slices"
-	"strings"
 
-	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
@@ -24,9 +22,8 @@ type scope struct {
 func (s *scope) confine(maps ...*feature.Map) {
 	s.confined = true
 	for _, m := range maps {
-		// The store of a map's counters is processed when that map is visited. b is nil if the map
-		// was removed.
-		if b := s.maps.byName[strings.TrimSuffix(m.Name, option.CountsSuffix)]; b != nil && !slices.Contains(s.named, b) {
+		// b is nil if the map was removed.
+		if b := s.maps.byName[m.Name]; b != nil && !slices.Contains(s.named, b) {
 			s.named = append(s.named, s.maps.family(b)...)
 		}
 	}

@@ -49,7 +49,6 @@ func (tb *table) remove(b *binding) {
 	tb.all = slices.DeleteFunc(tb.all, func(other *binding) bool { return other == b })
 	tb.views = slices.DeleteFunc(tb.views, func(other *feature.Map) bool { return other == &b.Map })
 	delete(tb.byName, b.Name)
-	delete(tb.byName, b.Name+option.CountsSuffix)
 	delete(tb.counts, &b.Map)
 	clear(tb.families)
 }
@@ -68,18 +67,27 @@ func (tb *table) withKernel() iter.Seq[*binding] {
 	}
 }
 
-// stores returns the bindings of all maps, and those of their counts.
-func (tb *table) stores() iter.Seq[*binding] {
-	return func(yield func(*binding) bool) {
+// ledgers yields the stores of all maps.
+func (tb *table) ledgers() iter.Seq[ledger] {
+	return func(yield func(ledger) bool) {
 		for _, b := range tb.all {
-			if !yield(b) {
-				return
-			}
-			if b.counts != nil && !yield(b.counts.store) {
+			if !yield(b) || (b.counts != nil && !yield(b.counts)) {
 				return
 			}
 		}
 	}
+}
+
+// ledger returns the store that the cluster knows by a name, or nil.
+func (tb *table) ledger(name string) ledger {
+	mapName, isCounts := strings.CutSuffix(name, option.CountsSuffix)
+	switch b := tb.byName[mapName]; {
+	case b != nil && !isCounts:
+		return b
+	case b != nil && b.counts != nil:
+		return b.counts
+	}
+	return nil
 }
 
 // target returns the configuration of a map; false if this member is not to replicate it.

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/conn"
 	"github.com/mapgossip/mapgossip/internal/option"
-	"github.com/mapgossip/mapgossip/internal/reconcile"
 	"github.com/mapgossip/mapgossip/internal/text/phrase"
 	"github.com/mapgossip/mapgossip/internal/text/private"
 	"github.com/mapgossip/mapgossip/node/internal/detect"
@@ -61,7 +61,7 @@ func (bd *binder) setHandover(b *binding) {
 	if b.Apply != ApplyTakeover || r.of(b.Name) != r.of("") {
 		r = roles{}
 	}
-	b.State.Standby.SetHandover(r.To, r.From != "")
+	b.State.Conns.SetHandover(r.To, r.From != "")
 	b.State.SetOptions(bd.rules(&b.Parsed))
 }
 
@@ -163,14 +163,14 @@ func (n *Node) changeRoles(ctx context.Context, c roleChange) ([]RoleReport, err
 		}
 	}
 	if handingOver {
-		_ = n.handover.transfer(ctx, reconcile.Prune, names...) // the next call fails, too
+		_ = n.handover.transfer(ctx, conn.Prune, names...) // the next call fails, too
 	}
 	if outgoing && role == RoleActive {
 		n.handover.undo(ctx, names, c.from != "")
 	}
 	began := n.clock.now()
 	if refills := handingOver && c.from != ""; role == RoleActive && !refills {
-		_ = n.handover.transfer(ctx, reconcile.RestartTimers, names...) // After an error, the call below fails and reports it.
+		_ = n.handover.transfer(ctx, conn.RestartTimers, names...) // After an error, the call below fails and reports it.
 	}
 	maps, held := make([]*binding, len(names)), make([][]crdt.Slot, len(names))
 	if err := n.loop.Call(ctx, func() {
@@ -282,7 +282,7 @@ func (n *Node) awaitPorts(maps ...*binding) error {
 func (n *Node) fill(b *binding, held []crdt.Slot) error {
 	ctx := context.Background() // the call that began the takeover may end, the takeover must not
 	for step := range slices.Chunk(held, fillStep) {
-		if err := n.loop.Call(ctx, func() { b.State.Backlog.Fill(step) }); err != nil {
+		if err := n.loop.Call(ctx, func() { b.State.Conns.Fill(step) }); err != nil {
 			return err
 		}
 	}

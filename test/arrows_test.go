@@ -1,7 +1,15 @@
 package test
 
 import (
+	"go/ast"
+	"go/importer"
+	"go/parser"
+	"go/token"
+	"go/types"
+	"io"
+	"os"
 	"os/exec"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -14,12 +22,21 @@ var folders = []string{
 	"cmd", "examples", "", // The empty path is the root package.
 	"internal/agent", "api", "node",
 	"internal/advisor", "internal/operator", "internal/hostmap", "internal/option",
-	"gossip", "internal/wire", "internal/field", "internal/reconcile", "internal/history", "internal/disk", "internal/sched",
+	"gossip", "internal/wire", "internal/field",
+	"internal/reconcile", "internal/conn", "internal/restore", "internal/counter", "internal/engine",
+	"internal/history", "internal/disk", "internal/sched",
 	"state", "mapwatch", "crdt", "internal/bpf", "internal/frame", "internal/sys", "internal/text",
 }
 
 // plainData are the packages that hold the types of the Go API. Any folder may import them.
 var plainData = []string{"node/option", "node/status"}
+
+// deciders are the engine and what lies on top of it. They decide about keys, and do nothing themselves.
+var deciders = []string{"internal/engine", "internal/counter", "internal/restore", "internal/conn", "internal/reconcile"}
+
+func isDecider(path string) bool {
+	return slices.ContainsFunc(deciders, func(folder string) bool { return within(path, folder) })
+}
 
 // bans are the imports that are not allowed, each with the reason. A package is
 // given by its path in the module, an import by a prefix of its path. A ban also
@@ -41,11 +58,7 @@ var bans = []struct {
 	{"state", "time", nil, "state has no clock: the caller says when"},
 	{"internal/disk", module, []string{module + "/crdt", module + "/state"}, "disk bounds the waits for a state directory, and knows neither maps nor members"},
 	{"internal/history", module, []string{module + "/crdt", module + "/state", module + "/internal/frame"}, "history keeps entries in files, and knows neither kernel maps nor members"},
-	{"internal/reconcile", module, []string{module + "/crdt", module + "/mapwatch", module + "/internal/bpf", module + "/internal/reconcile"}, "reconcile decides: it has entries, and mapwatch's plain types, to decide about"},
-	{"internal/reconcile", "net", nil, "reconcile has no socket"},
-	{"internal/reconcile", "os", nil, "reconcile has no file"},
-	{"internal/reconcile", "sync", nil, "reconcile has no goroutine: one owner calls it"},
-	{"internal/reconcile", "context", nil, "reconcile never waits"},
+	{"internal/engine/.", module, []string{module + "/crdt", module + "/mapwatch", module + "/internal/engine/slots"}, "the engine has entries and mapwatch's plain types, and knows no policy"},
 	{"internal/field/schema", module, []string{module + "/internal/bpf/layout", module + "/internal/text/phrase", module + "/internal/text/private"}, "schema translates bytes: it knows their types, and neither programs, maps nor entries"},
 	{"internal/advisor/.", module + "/gossip", nil, "the advisor reads this host, and is handed what it needs of members"},
 	{"internal/advisor/.", module + "/internal/wire", nil, "the advisor reads this host, and is handed what it needs of members"},
@@ -55,7 +68,7 @@ var bans = []struct {
 	{"internal/option/profile", module, []string{module + "/internal/field/schema", module + "/internal/text/textfile", module + "/internal/option/profile"}, "a profile says what the bytes of maps mean, and opens none"},
 	{"internal/option/syntax", module, []string{module + "/internal/field/schema"}, "node/option imports syntax, and must stay plain data"},
 	{"node/option", module, []string{module + "/internal/option/syntax", module + "/internal/field/schema"}, "node/option has what users write, and its text form"},
-	{"internal/option/.", module, []string{module + "/node/option", module + "/internal/option/syntax", module + "/internal/reconcile", module + "/mapwatch", module + "/internal/bpf", module + "/internal/field/schema", module + "/internal/option/profile", module + "/internal/text/textfile"}, "option parses and validates what the user wrote: it knows targets, fields, profiles and the rules that reconcile takes, and no Node"},
+	{"internal/option/.", module, []string{module + "/node/option", module + "/internal/option/syntax", module + "/internal/conn", module + "/internal/engine/policy", module + "/mapwatch", module + "/internal/bpf", module + "/internal/field/schema", module + "/internal/option/profile", module + "/internal/text/textfile"}, "option parses and validates what the user wrote: it knows targets, fields, profiles and the options of policies, and no Node"},
 	{"internal/field/schema", "net", []string{"net/netip"}, "schema has no socket: a host's interfaces are passed in"},
 	{"internal/field/schema", "os", nil, "schema has no file"},
 	{"internal/field/schema", "sync", nil, "schema has no goroutine"},
@@ -92,7 +105,7 @@ var bans = []struct {
 	{"internal/sys/sockowner", module, nil, "sockowner knows only the kernel's sockets"},
 	{"node/internal/clock", module, nil, "clock compares the readings that it is given"},
 	{"internal/option/keytext", module, []string{module + "/mapwatch", module + "/internal/bpf", module + "/internal/text/phrase", module + "/internal/option/syntax"}, "keytext knows shapes and types, and opens no map"},
-	{"internal/operator/metrics", module, []string{module + "/node/status", module + "/internal/reconcile"}, "metrics renders one observation, and queries nothing else"},
+	{"internal/operator/metrics", module, []string{module + "/node/status"}, "metrics renders one observation, and queries nothing else"},
 	{"internal/advisor/rehearsal", module + "/node", []string{module + "/node/status"}, "a rehearsal sees the replicator only through its View"},
 	{"internal/advisor/audit", module + "/gossip", nil, "an audit is about one host, and knows no members"},
 	{"internal/advisor/audit", module + "/internal/wire", nil, "an audit is about one host, and knows no members"},
@@ -101,7 +114,7 @@ var bans = []struct {
 	{"internal/text/private", module, nil, "private knows only the texts of errors"},
 	{"internal/operator/finding", module + "/internal/text/private", nil, "findings are public"},
 	{"internal/text/phrase", module, nil, "phrase formats plain values"},
-	{"node/status", module, []string{module + "/gossip", module + "/node/option", module + "/internal/reconcile"}, "status is plain data"},
+	{"node/status", module, []string{module + "/gossip", module + "/node/option", module + "/internal/engine/policy", module + "/internal/reconcile"}, "status is plain data"},
 	{"internal/operator/finding", module, []string{module + "/gossip", module + "/internal/text/phrase", module + "/node/status", module + "/mapwatch", module + "/internal/bpf"}, "finding judges the facts that it is given, and queries nothing"},
 	{"internal/operator/finding", "context", nil, "finding never waits"},
 	{"internal/sched/loop", module, []string{module + "/internal/sched/throttle"}, "the event loop knows nothing of what its events are"},
@@ -109,10 +122,10 @@ var bans = []struct {
 	{"internal/hostmap", module + "/gossip", nil, "hostmap is about the kernel maps of one host, and knows no members"},
 	{"internal/hostmap", module + "/internal/wire", nil, "hostmap is about the kernel maps of one host, and knows no members"},
 	{"internal/hostmap", module + "/internal/sched/loop", nil, "hostmap starts no work: its caller says when"},
-	{"internal/hostmap", module + "/node", []string{module + "/internal/reconcile"}, "hostmap knows nothing of the Node"},
-	{"internal/operator/inspect", module + "/node", []string{module + "/internal/reconcile", module + "/node/status"}, "inspect sees the replicator only through a Source"},
-	{"internal/operator/edit", module + "/node", []string{module + "/internal/reconcile", module + "/node/status"}, "edit sees the replicator only through Map.Call"},
-	{"node/internal", module + "/node", []string{module + "/node/internal/feature", module + "/internal/reconcile", module + "/node/status"}, "a feature sees the Node only through package feature, and knows no other feature"},
+	{"internal/hostmap", module + "/node", nil, "hostmap knows nothing of the Node"},
+	{"internal/operator/inspect", module + "/node", []string{module + "/node/status"}, "inspect sees the replicator only through a Source"},
+	{"internal/operator/edit", module + "/node", []string{module + "/node/status"}, "edit sees the replicator only through Map.Call"},
+	{"node/internal", module + "/node", []string{module + "/node/internal/feature", module + "/node/status"}, "a feature sees the Node only through package feature, and knows no other feature"},
 	{"node/internal/feature", module + "/gossip", nil, "the view of a map has no members in it"},
 	{"node/internal/feature", module + "/internal/wire", nil, "the view of a map has no members in it"},
 	{"node/internal/detect", module + "/gossip", nil, "detect reads the kernel maps of one host, and knows no members"},
@@ -149,6 +162,7 @@ var bans = []struct {
 	{"api", module + "/internal/wire", nil, "api asks the Node, not the network"},
 	{"api", module + "/state", nil, "api asks the Node, not the directory"},
 	{"api", module + "/internal/reconcile", nil, "api asks the Node, not what decides in it"},
+	{"api", module + "/internal/engine", nil, "api asks the Node, not what decides in it"},
 }
 
 // TestTree checks that each package has a place in the tree, and imports nothing above that place.
@@ -184,12 +198,8 @@ func pathOf(importPath string) string {
 // they and the packages below test/ are left out.
 func productImports(t *testing.T) map[string][]string {
 	t.Helper()
-	out, err := exec.Command("go", "list", "-f", `{{.ImportPath}}{{range .Imports}} {{.}}{{end}}`, module+"/...").Output()
-	if err != nil {
-		t.Fatalf("go list: %v", err)
-	}
 	imports := make(map[string][]string)
-	for line := range strings.Lines(string(out)) {
+	for _, line := range list(t, `{{.ImportPath}}{{range .Imports}} {{.}}{{end}}`, module+"/...") {
 		fields := strings.Fields(line)
 		if path := pathOf(fields[0]); !within(path, "test") {
 			imports[path] = fields[1:]
@@ -230,6 +240,85 @@ func TestArrows(t *testing.T) {
 			t.Errorf("crdt imports %s: it has the standard library only", imported)
 		}
 	}
+}
+
+// TestDecidersArePure checks that a test can put the deciders' events into any order.
+func TestDecidersArePure(t *testing.T) {
+	for path, imports := range productImports(t) {
+		for _, imported := range imports {
+			isPlainData := slices.Contains([]string{"crdt", "mapwatch"}, pathOf(imported)) || within(pathOf(imported), "internal/bpf")
+			isOthers := within(imported, module) && !isDecider(pathOf(imported)) && !isPlainData
+			acts := slices.ContainsFunc([]string{"net", "os", "sync", "context"}, func(p string) bool { return within(imported, p) })
+			if isDecider(path) && (isOthers || acts) {
+				t.Errorf("%s imports %s: it has no socket, file or goroutine, and never waits", path, imported)
+			}
+		}
+	}
+}
+
+// TestEngineNamesNoFeature reads the engine's source, with its comments.
+func TestEngineNamesNoFeature(t *testing.T) {
+	features := regexp.MustCompile(`(?i)conn|counter|standby|takeover|handover|lru|percpu|copies|expir|refresh|deadline|timer|loader|preexisting|grant|fight|sendonly|options`)
+	for _, file := range list(t, `{{range .GoFiles}}{{$.Dir}}/{{.}}{{"\n"}}{{end}}`, module+"/internal/engine") {
+		source, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if found := features.FindAll(source, -1); found != nil {
+			t.Errorf("%s names %s: move that to a policy", file, found)
+		}
+	}
+}
+
+// TestEngineSurface counts the engine's types, functions, constants, methods and fields that other
+// packages use. Policies work on the engine's state, so they need more than the callers of a map.
+func TestEngineSurface(t *testing.T) {
+	const maxOfCallers, maxOfPolicies = 80, 250
+	compiled := make(map[string]string)
+	for _, line := range list(t, `{{.ImportPath}} {{.Export}}`, "-export", "-deps", module+"/node") {
+		path, file, _ := strings.Cut(line, " ")
+		compiled[path] = file
+	}
+	files := token.NewFileSet()
+	config := types.Config{Importer: importer.ForCompiler(files, "gc", func(path string) (io.ReadCloser, error) { return os.Open(compiled[path]) })}
+	used := map[bool]map[types.Object]bool{false: {}, true: {}}
+	const sources = `{{if ne .ImportPath "` + module + `/internal/engine"}}{{range .Deps}}{{if eq . "` + module + `/internal/engine"}}` +
+		`{{$.ImportPath}}{{range $.GoFiles}}	{{$.Dir}}/{{.}}{{end}}{{end}}{{end}}{{end}}`
+	for _, line := range list(t, sources, "-deps", module+"/node") {
+		fields := strings.Split(line, "\t")
+		var parsed []*ast.File
+		for _, name := range fields[1:] {
+			file, err := parser.ParseFile(files, name, nil, parser.SkipObjectResolution)
+			if err != nil {
+				t.Fatal(err)
+			}
+			parsed = append(parsed, file)
+		}
+		info := types.Info{Uses: make(map[*ast.Ident]types.Object)}
+		if _, err := config.Check(fields[0], files, parsed, &info); err != nil {
+			t.Fatal(err)
+		}
+		for _, object := range info.Uses {
+			if object.Pkg() != nil && object.Pkg().Path() == module+"/internal/engine" {
+				used[isDecider(pathOf(fields[0]))][object] = true
+			}
+		}
+	}
+	callers, policies := len(used[false]), len(used[true])
+	t.Logf("callers use %d names, and policies %d", callers, policies)
+	if callers == 0 || callers > maxOfCallers || policies > maxOfPolicies {
+		t.Errorf("want at most %d and %d: use the names that are there", maxOfCallers, maxOfPolicies)
+	}
+}
+
+// list returns the lines that go list prints for a template.
+func list(t *testing.T, template string, args ...string) []string {
+	t.Helper()
+	out, err := exec.Command("go", append([]string{"list", "-f", template}, args...)...).Output()
+	if err != nil {
+		t.Fatalf("go list: %v", err)
+	}
+	return strings.FieldsFunc(string(out), func(r rune) bool { return r == '\n' })
 }
 
 // within reports whether path is prefix or below it.

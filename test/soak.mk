@@ -23,7 +23,7 @@ soak-sockets:
 	$(ROOTTEST) -tags realtime $$(git grep -l '^//go:build.* realtime' -- '*_test.go' | xargs dirname | sort -u | sed 's,^,./,')
 
 soak-simulation: # Row members of the benchmark runs TestSimulation with 100 members.
-	MAPGOSSIP_EXHAUSTIVE=1 $(GOTEST) -skip '^TestSimulation$$' ./node/... ./internal/reconcile ./internal/option/profile ./internal/hostmap/... ./internal/advisor/rehearsal/... ./test/sim
+	MAPGOSSIP_EXHAUSTIVE=1 $(GOTEST) -skip '^TestSimulation$$' ./node/... ./internal/engine/... ./internal/conn ./internal/counter ./internal/restore ./internal/reconcile ./internal/option/profile ./internal/hostmap/... ./internal/advisor/rehearsal/... ./test/sim
 
 soak-upgrade:
 	$(STRICT) $(GOTEST) ./test/upgrade

@@ -15,6 +15,8 @@ import (
 	"github.com/mapgossip/mapgossip/api/fake"
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/internal/bpf/layout"
+	"github.com/mapgossip/mapgossip/internal/counter"
+	"github.com/mapgossip/mapgossip/internal/engine/policy"
 	"github.com/mapgossip/mapgossip/internal/operator/inspect"
 	"github.com/mapgossip/mapgossip/internal/option/keytext"
 	"github.com/mapgossip/mapgossip/internal/reconcile"
@@ -37,21 +39,21 @@ type untypedMap struct {
 	entries []node.Entry
 }
 
-func (untypedMap) Name() string           { return "nat" }
-func (untypedMap) AddSum(*reconcile.Copy) {}
-func (untypedMap) Entryless(w *reconcile.Walk) []reconcile.Copy {
+func (untypedMap) Name() string        { return "nat" }
+func (untypedMap) AddSum(*policy.Copy) {}
+func (untypedMap) Entryless(w *counter.Walk) []policy.Copy {
 	w.Done = true
 	return nil
 }
 
 func (m untypedMap) Read(_ context.Context, f func(inspect.Map) error) error {
 	shape := mapwatch.Shape{KeyBytes: hex.DecodedLen(len(m.entries[0].Key)), ValueBytes: 4}
-	state := reconcile.New(shape, reconcile.Options{}, "self", crdt.NewClock(time.Hour), maphash.MakeSeed())
+	state := reconcile.New(shape, policy.Options{}, "self", crdt.NewClock(time.Hour), maphash.MakeSeed())
 	for _, e := range m.entries {
 		key, _ := hex.DecodeString(e.Key)
 		value, _ := hex.DecodeString(e.Value)
 		version := crdt.Version{Time: crdt.Timestamp{Wall: 1000}, Member: e.Node}
-		if _, _, err := state.Receive(crdt.Entry{Key: key, Value: value, Deleted: e.Deleted, Version: version}, e.Node, false, 1); err != nil {
+		if _, _, err := state.Receive(&crdt.Entry{Key: key, Value: value, Deleted: e.Deleted, Version: version}, e.Node, false, 1); err != nil {
 			m.t.Error(err)
 		}
 	}

@@ -8,8 +8,8 @@ import (
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
 	"github.com/mapgossip/mapgossip/internal/bpf/code"
 	"github.com/mapgossip/mapgossip/internal/bpf/layout"
+	"github.com/mapgossip/mapgossip/internal/engine/policy"
 	"github.com/mapgossip/mapgossip/internal/option"
-	"github.com/mapgossip/mapgossip/internal/reconcile"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
@@ -44,9 +44,9 @@ func (s Subject) Users(programs []mapwatch.Program) (ids []uint32) {
 type Analysis struct {
 	Programs  []uint32 // Programs has the result of Subject.Users.
 	Proofs    []Proof
-	Access    reconcile.Access // Access is not valid after an error.
-	HostOrder bool             // HostOrder is true if programs reverse 4 bytes of a packet to make the key.
-	Err       error            // Err says why the programs could not be read.
+	Access    policy.Access // Access is not valid after an error.
+	HostOrder bool          // HostOrder is true if programs reverse 4 bytes of a packet to make the key.
+	Err       error         // Err says why the programs could not be read.
 }
 
 // Analyze returns an Analysis for each subject. It blocks for up to a second for each program that
@@ -61,7 +61,7 @@ func Analyze(ctx context.Context, kernel mapwatch.Kernel, subjects []Subject) []
 		a := &results[i]
 		a.Programs = s.Users(programs)
 		a.Err = err
-		a.Access = reconcile.AccessReads
+		a.Access = policy.AccessReads
 		if len(a.Programs) == 0 {
 			continue
 		}
@@ -81,13 +81,13 @@ func HasOpenKeyOrder(c option.Parsed, shape mapwatch.Shape) bool {
 }
 
 // accessOf returns the most that the uses of one map do to it.
-func accessOf(uses []code.Use) reconcile.Access {
+func accessOf(uses []code.Use) policy.Access {
 	stores := func(u code.Use) bool { return !u.Key && (u.Does.Writes() || u.Does == code.StoresUnknown) }
 	switch {
 	case sample.Inserts(uses):
-		return reconcile.AccessInserts
+		return policy.AccessInserts
 	case slices.ContainsFunc(uses, stores):
-		return reconcile.AccessStores
+		return policy.AccessStores
 	}
-	return reconcile.AccessReads
+	return policy.AccessReads
 }

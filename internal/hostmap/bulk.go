@@ -1,24 +1,24 @@
 package hostmap
 
 import (
+	"github.com/mapgossip/mapgossip/internal/engine"
 	"github.com/mapgossip/mapgossip/internal/hostmap/ports"
-	"github.com/mapgossip/mapgossip/internal/reconcile"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
 // ContentsOf returns what the kernel holds for each key, reading the keys in one batch. Where the
 // result for a key is nil, for example because the map does not support batch reads, the caller
 // must call Map.Contents.
-func ContentsOf(m Map, keys []string) [][]reconcile.Content {
-	all := make([][]reconcile.Content, len(keys))
+func ContentsOf(m Map, keys []string) [][]engine.Content {
+	all := make([][]engine.Content, len(keys))
 	var scratch []byte
 	key := func(i int) []byte { scratch = append(scratch[:0], keys[i]...); return scratch }
 	switch m := m.(type) {
 	case plain:
 		values := lookupAll(m.Map, len(keys), key)
-		memory := make([]reconcile.Content, len(values))
+		memory := make([]engine.Content, len(values))
 		for i, value := range values {
-			memory[i] = reconcile.Content{Present: value != nil, Value: value}
+			memory[i] = engine.Content{Present: value != nil, Value: value}
 			all[i] = memory[i : i+1]
 		}
 	case *Translated:

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/mapgossip/mapgossip/internal/engine"
 	"github.com/mapgossip/mapgossip/internal/option"
-	"github.com/mapgossip/mapgossip/internal/reconcile"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 )
@@ -40,7 +40,7 @@ func TestContentsOfEqualsContents(t *testing.T) {
 		_, _, m := open(t, bulkKernel{kernel}, options)
 		keys := []string{"first...", "missing.", "second.."}
 		for i, got := range ContentsOf(m, keys) {
-			if want, err := m.Contents([]byte(keys[i])); err != nil || !slices.EqualFunc(got, want, reconcile.Content.Equal) {
+			if want, err := m.Contents([]byte(keys[i])); err != nil || !slices.EqualFunc(got, want, engine.Content.Equal) {
 				t.Errorf("%q %q: key %q has %v, want %v, %v", options.Fields, options.Only, keys[i], got, want, err)
 			}
 		}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/bpf/layout"
+	"github.com/mapgossip/mapgossip/internal/engine"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/reconcile"
 	"github.com/mapgossip/mapgossip/internal/text/phrase"
@@ -238,7 +239,7 @@ func (m *Copies) Lookup(key []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	var newest reconcile.Content
+	var newest engine.Content
 	if len(found) > 0 {
 		newest = m.rules.Newest(key, found)
 	}
@@ -252,7 +253,7 @@ func (m *Copies) Lookup(key []byte) ([]byte, error) {
 }
 
 // lookupIn returns the copies of a key in the watched maps with these indexes.
-func (m *Copies) lookupIn(indexes []int, key []byte) (found []reconcile.Content, _ error) {
+func (m *Copies) lookupIn(indexes []int, key []byte) (found []engine.Content, _ error) {
 	for _, index := range indexes {
 		contents, err := m.shared[index].Contents(key)
 		if err != nil {
@@ -319,7 +320,7 @@ func (m *Copies) targets(op *mapwatch.Op) (indexes []int) {
 		return m.indexes
 	}
 	likely := m.sightings.narrow(m.indexes, op.Key)
-	copies := make([]reconcile.Content, len(likely))
+	copies := make([]engine.Content, len(likely))
 	for i, index := range likely {
 		contents, err := m.shared[index].Contents(op.Key)
 		if err != nil { // The writes will report the cause.
@@ -327,12 +328,12 @@ func (m *Copies) targets(op *mapwatch.Op) (indexes []int) {
 		}
 		copies[i] = contents[0]
 	}
-	var needsWrite func(int, reconcile.Content) bool
+	var needsWrite func(int, engine.Content) bool
 	if m.rules != nil {
 		needsWrite = m.rules.SelectCopies(op.Key, copies)
 	}
 	if needsWrite == nil {
-		needsWrite = func(_ int, c reconcile.Content) bool { return !c.Present || !bytes.Equal(c.Value, op.Value) }
+		needsWrite = func(_ int, c engine.Content) bool { return !c.Present || !bytes.Equal(c.Value, op.Value) }
 	}
 	for i, c := range copies {
 		usesFallback := !c.Present && len(m.others) > 0
@@ -360,20 +361,20 @@ func applySome(m mapwatch.Map, ops []mapwatch.Op, some []int) {
 	}
 }
 
-func (m *Copies) Contents(key []byte) ([]reconcile.Content, error) { return plain{m}.Contents(key) }
+func (m *Copies) Contents(key []byte) ([]engine.Content, error) { return plain{m}.Contents(key) }
 
 // Unlisted implements Map. With fallback maps, an entry need not be in any of the maps that programs write: Unlisted reports it
 // as present if every fallback map holds it.
-func (m *Copies) Unlisted(key, entry []byte) reconcile.Content {
+func (m *Copies) Unlisted(key, entry []byte) engine.Content {
 	if len(entry) == 0 || len(m.into.maps) == 0 {
-		return reconcile.Content{}
+		return engine.Content{}
 	}
 	for _, one := range m.into.maps {
 		if !m.hasCopy(one, key, entry) {
-			return reconcile.Content{}
+			return engine.Content{}
 		}
 	}
-	return reconcile.Content{Present: true, Value: entry}
+	return engine.Content{Present: true, Value: entry}
 }
 
 // hasCopy reports whether a fallback map holds the given key and value, which are in shared form.

@@ -5,7 +5,7 @@ import (
 	"context"
 	"iter"
 
-	"github.com/mapgossip/mapgossip/internal/reconcile"
+	"github.com/mapgossip/mapgossip/internal/engine"
 )
 
 // sumsCopies reports whether reads give each copy of a key the sum of all copies' local fields. The
@@ -17,7 +17,7 @@ func (m *Copies) sumsCopies() bool {
 }
 
 // setSum replaces the local fields of value by their sums over the copies, of which value may be one.
-func (m *Copies) setSum(value []byte, copies []reconcile.Content) {
+func (m *Copies) setSum(value []byte, copies []engine.Content) {
 	fields := &m.Fields().schema.Value
 	sum := bytes.Clone(copies[0].Value)
 	for _, other := range copies[1:] {

@@ -8,10 +8,13 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/engine"
+	"github.com/mapgossip/mapgossip/internal/engine/policy"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/reconcile"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	"github.com/mapgossip/mapgossip/test/maptest"
 )
 
 // innerMaps takes the steps of the event loop one by one, for one key in three inner maps.
@@ -37,7 +40,7 @@ func newInnerMaps(t *testing.T, mapType string) *innerMaps {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { m.kernel.Close() })
-	m.rules = reconcile.New(m.kernel.Shape(), reconcile.Options{Copies: true}, "self", crdt.NewClock(time.Hour), maphash.MakeSeed())
+	m.rules = reconcile.New(m.kernel.Shape(), policy.Options{Copies: true}, "self", crdt.NewClock(time.Hour), maphash.MakeSeed())
 	m.kernel.Instruct(m.rules)
 	return m
 }
@@ -63,7 +66,7 @@ func (m *innerMaps) change(index int, value byte) {
 // record passes on a hook's record of an update in the second inner map.
 func (m *innerMaps) record(value byte) {
 	m.rules.Settle(m.tick(), m.now, func(boot int64) int64 { return boot })
-	m.rules.Record(mapwatch.Change{Map: 1, Kind: mapwatch.Updated, Key: innerKey, Value: []byte{value}, Captured: m.tick()}, m.now, m.now)
+	m.rules.Record(&mapwatch.Change{Map: 1, Kind: mapwatch.Updated, Key: innerKey, Value: []byte{value}, Captured: m.tick()}, m.now, m.now)
 }
 
 // read compares the inner maps with the store. first is set for the agent's first scan.
@@ -82,12 +85,12 @@ func (m *innerMaps) read(first bool) {
 // scan finds and settles the changes, but does not write the other copies yet.
 func (m *innerMaps) scan() {
 	m.read(false)
-	for _, key := range m.rules.Unsettled.DueLookups(10, m.tick()) {
+	for _, key := range m.rules.DueLookups(10, m.tick()) {
 		value, err := m.kernel.Lookup([]byte(key))
 		if err != nil && !errors.Is(err, mapwatch.ErrNotFound) {
 			m.Fatal(err)
 		}
-		m.rules.Unsettled.LookedUp(key, reconcile.Content{Present: err == nil, Value: value}, m.now)
+		maptest.LookedUp(m.rules, key, m.now, engine.Content{Present: err == nil, Value: value})
 	}
 	m.rules.Settle(m.tick(), m.now, func(boot int64) int64 { return boot })
 }

@@ -6,9 +6,9 @@ import (
 	"math/bits"
 
 	"github.com/mapgossip/mapgossip/internal/bpf/layout"
+	"github.com/mapgossip/mapgossip/internal/counter"
 	"github.com/mapgossip/mapgossip/internal/field/schema"
 	"github.com/mapgossip/mapgossip/internal/option"
-	"github.com/mapgossip/mapgossip/internal/reconcile"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
@@ -70,8 +70,8 @@ func (m *Translated) Numbers() int {
 }
 
 // Counting describes the map's counters. The caller adds this host's part in them.
-func (m *Translated) Counting() reconcile.Counting {
-	how := reconcile.Counting{Rising: m.schema.Value.Rising(), Windows: m.Windows() != nil}
+func (m *Translated) Counting() counter.Counting {
+	how := counter.Counting{Rising: m.schema.Value.Rising(), Windows: m.Windows() != nil}
 	how.Evicts = m.Map.Shape().Evicts() && !how.Windows
 	how.Narrow = narrowOf(m.counters)
 	return how
@@ -90,12 +90,12 @@ func narrowOf(counters []schema.Counter) (narrow uint16) {
 // ProvenanceAfter returns where the counters' numbers come from, if this host has replicated the map
 // with another layout before. described is the String of that layout's Translated. counted has the
 // count fields of all earlier layouts: a local field still holds the sum that it had as a counter.
-func (m *Translated) ProvenanceAfter(described string, counted []string) []reconcile.Provenance {
-	provenance := make([]reconcile.Provenance, len(m.counters))
+func (m *Translated) ProvenanceAfter(described string, counted []string) []counter.Provenance {
+	provenance := make([]counter.Provenance, len(m.counters))
 	for i, c := range m.counters {
-		provenance[i] = reconcile.FromShared
+		provenance[i] = counter.FromShared
 		if schema.WasLocal(described, c) && !schema.WasCounted(counted, c) {
-			provenance[i] = reconcile.FromPrograms
+			provenance[i] = counter.FromPrograms
 		}
 	}
 	return provenance

@@ -53,10 +53,10 @@ func (h *Holder) Begin() {
 			h.follow(slot)
 		// If the agent has not written the entry, an element with its key is the host's own, and
 		// must stay unshared.
-		case known && h.isPartner(e) && !h.From.State.HasNoCopy(slot):
+		case known && h.isPartner(e) && !h.From.State.Start.HasNoCopy(slot):
 			own, _ := h.subset.hold(e.Key)
 			h.set(slot, own)
-		case known && e.Deleted && h.From.State.MayHaveCopy(slot):
+		case known && e.Deleted && h.From.State.Start.MayHaveCopy(slot):
 			h.holdEnded(slot, e)
 		}
 	}
@@ -69,7 +69,7 @@ func (h *Holder) Begin() {
 // unknown, so any element with the key counts as the replicated one.
 func (h *Holder) holdEnded(slot crdt.Slot, e crdt.Entry) {
 	own, _ := h.subset.hold(e.Key)
-	if value, err := h.To.Lookup(e.Key); err != nil || !e.IsDrop() && !h.From.State.IsCopy(slot, value) {
+	if value, err := h.To.Lookup(e.Key); err != nil || !e.IsDrop() && !h.From.State.Start.IsCopy(slot, value) {
 		h.subset.release(own)
 		return
 	}
@@ -135,7 +135,7 @@ func (h *Holder) follow(slot crdt.Slot) {
 		next = h.holdPartner(e)
 	// The kernel map does not reflect this entry yet, so the key that was shared for the old
 	// element stays shared.
-	case pending, backlog.HoldsBack(slot), backlog.Standing(slot, e).Waiting, e.Deleted && h.From.State.MayHaveCopy(slot):
+	case pending, backlog.HoldsBack(slot), h.From.State.Start.Standing(slot, e).Waiting, e.Deleted && h.From.State.Start.MayHaveCopy(slot):
 		if h.has(slot) && !h.isPartner(e) {
 			h.ending[slot] = true
 		}

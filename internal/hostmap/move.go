@@ -6,6 +6,7 @@ import (
 	"errors"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/conn"
 	"github.com/mapgossip/mapgossip/internal/field/schema"
 	"github.com/mapgossip/mapgossip/internal/hostmap/scan"
 	"github.com/mapgossip/mapgossip/internal/reconcile"
@@ -61,7 +62,7 @@ func (m *Translated) move(was *schema.Host, state *reconcile.Map, since int64, s
 				element.Reused = reused
 				element.Row = row
 				element.AgentOnly = agentOnly
-				if state.Numbers.Renumbered(element, since) {
+				if state.Conns.Numbers.Renumbered(element, since) {
 					deletes = append(deletes, mapwatch.Op{Key: bytes.Clone(key), Delete: true})
 				}
 			}
@@ -79,7 +80,7 @@ func (m *Translated) move(was *schema.Host, state *reconcile.Map, since int64, s
 
 // renumbering translates an element under the old and the new numbering, and compares it with its
 // entry in the store.
-func (m *Translated) renumbering(key, value []byte, was *schema.Host, store *crdt.Store) (r reconcile.Renumbering) {
+func (m *Translated) renumbering(key, value []byte, was *schema.Host, store *crdt.Store) (r conn.Renumbering) {
 	r.Key, _ = m.schema.Key.Shared(nil, key, was)
 	r.Value, _ = m.schema.SharedValue(nil, key, value, was)
 	r.Now, _ = m.schema.SharedValue(nil, key, value, m.Host())

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/mapgossip/mapgossip/internal/engine"
 	"github.com/mapgossip/mapgossip/internal/option"
-	"github.com/mapgossip/mapgossip/internal/reconcile"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
@@ -85,7 +85,7 @@ func (m *Translated) isZero(value []byte) bool {
 }
 
 // levelling returns what reconcile.Map.Levels says about the write of a key in shared form.
-func (m *Translated) levelling(key []byte) func(cpu reconcile.Content) bool {
+func (m *Translated) levelling(key []byte) func(cpu engine.Content) bool {
 	if m.levels == nil {
 		return nil
 	}
@@ -94,7 +94,7 @@ func (m *Translated) levelling(key []byte) func(cpu reconcile.Content) bool {
 
 // spare makes a write keep the whole value of each CPU that is not outdated. element is what the
 // kernel holds. spare reports whether any CPU is left to write.
-func (m *Translated) spare(write *mapwatch.Op, element []byte, outdated func(cpu reconcile.Content) bool) (writes bool) {
+func (m *Translated) spare(write *mapwatch.Op, element []byte, outdated func(cpu engine.Content) bool) (writes bool) {
 	shape := m.Map.Shape()
 	for cpu := range shape.CPUs {
 		if outdated(m.contentOf(write.Key, shape.Slot(element, cpu))) {
@@ -110,19 +110,19 @@ func (m *Translated) spare(write *mapwatch.Op, element []byte, outdated func(cpu
 }
 
 // contentOf translates one CPU's value. The key and the value are in host form.
-func (m *Translated) contentOf(key, value []byte) reconcile.Content {
+func (m *Translated) contentOf(key, value []byte) engine.Content {
 	shared, _ := m.appendSharedValue(nil, key, value)
 	if m.absent(shared) {
-		return reconcile.Content{}
+		return engine.Content{}
 	}
-	return reconcile.Content{Present: true, Value: shared}
+	return engine.Content{Present: true, Value: shared}
 }
 
-func (m *Translated) Contents(key []byte) ([]reconcile.Content, error) {
+func (m *Translated) Contents(key []byte) ([]engine.Content, error) {
 	own, err := m.HostKey(key)
 	// The key refers to an interface or table row that this host lacks, so no element has it.
 	if err != nil {
-		return []reconcile.Content{{}}, nil
+		return []engine.Content{{}}, nil
 	}
 	element, err := m.Map.Lookup(own)
 	if err != nil && !errors.Is(err, mapwatch.ErrNotFound) {
@@ -132,13 +132,13 @@ func (m *Translated) Contents(key []byte) ([]reconcile.Content, error) {
 }
 
 // contents translates the result of a lookup. The key (own) and the element are in host form. A nil element is absent.
-func (m *Translated) contents(own, element []byte) []reconcile.Content {
+func (m *Translated) contents(own, element []byte) []engine.Content {
 	if element == nil || m.isPrivate(own, element, m.Host()) {
-		return []reconcile.Content{{}}
+		return []engine.Content{{}}
 	}
 	var v variants
 	v.read(m, element)
-	different := make([]reconcile.Content, len(v.values))
+	different := make([]engine.Content, len(v.values))
 	for i, value := range v.values {
 		different[i] = m.contentOf(own, value)
 	}
@@ -148,7 +148,7 @@ func (m *Translated) contents(own, element []byte) []reconcile.Content {
 		}
 		return different
 	}
-	cpus := make([]reconcile.Content, len(v.of))
+	cpus := make([]engine.Content, len(v.of))
 	for cpu, i := range v.of {
 		cpus[cpu] = different[i]
 	}

@@ -7,10 +7,12 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/engine/policy"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/reconcile"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	"github.com/mapgossip/mapgossip/test/maptest"
 )
 
 // dueLevelling returns a map of three CPUs, of which the last has inserted "written.". The agent has
@@ -23,7 +25,7 @@ func dueLevelling(t *testing.T) (*fake.Map, Map, []mapwatch.Op) {
 		t.Fatal(err)
 	}
 	_, _, m := open(t, kernel, option.MapOptions{PerCPU: option.PerCPUAny})
-	rules := reconcile.New(m.Shape(), reconcile.Options{PerCPU: true, AnyCPU: true}, "self", crdt.NewClock(time.Hour), maphash.MakeSeed())
+	rules := reconcile.New(m.Shape(), policy.Options{PerCPU: true, AnyCPU: true}, "self", crdt.NewClock(time.Hour), maphash.MakeSeed())
 	m.Instruct(rules)
 
 	const second = int64(time.Second)
@@ -32,8 +34,8 @@ func dueLevelling(t *testing.T) (*fake.Map, Map, []mapwatch.Op) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, due := range rules.Unsettled.DueLookups(1, 2*second) {
-		rules.Unsettled.LookedUp(due, cpus[0], 2*second, cpus[1:]...)
+	for _, due := range rules.DueLookups(1, 2*second) {
+		maptest.LookedUp(rules, due, 2*second, cpus...)
 	}
 	rules.Settle(3*second, 3*second, func(boot int64) int64 { return boot })
 	ready, _ := rules.Ready(1)

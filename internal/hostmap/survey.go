@@ -35,7 +35,7 @@ type Survey struct {
 
 // Obstacles counts the entries that cannot be written to the kernel map, by cause. Most refer to a
 // row, such as a backend server, that is missing from this host's lookup table. Failed writes that
-// count as faults are in reconcile.Backlog.Refused instead.
+// count as faults are in policy.Backlog.Refused instead.
 type Obstacles struct {
 	Blocked Count // A takeover could not write these entries, so the host is unfit to take traffic.
 	Excused Count // No traffic seems to use the missing row, so the host may take traffic, but is not in sync.
@@ -89,9 +89,9 @@ func (s *Survey) Step(b Bound, now int64) {
 			continue
 		}
 		s.count(b, e)
-		if t.tables != nil && b.State.Numbers.MayAnnotate(s.next) {
+		if t.tables != nil && b.State.Conns.Numbers.MayAnnotate(s.next) {
 			if marked, row := t.schema.MarkRemoved(e.Key, e.Value, t.Host()); marked != nil && !t.tables.lostWithin(row, reloadTime) {
-				b.State.Numbers.Annotate(s.next, marked, now)
+				b.State.Conns.Numbers.Annotate(s.next, marked, now)
 			}
 		}
 	}
@@ -113,7 +113,7 @@ func (s *Survey) count(b Bound, e crdt.Entry) {
 		if held && b.Fields().IsTaken(e.Key) {
 			s.running.Blocked.add(ErrPrivate)
 		}
-	case !b.State.Numbers.Excuse(s.next, row):
+	case !b.State.Excuse(s.next, row):
 		if held {
 			s.running.Blocked.add(row)
 		}
@@ -133,7 +133,7 @@ func missingRow(err error) (row *schema.MissingRow) {
 	return row
 }
 
-// names implements reconcile.Names: it answers questions about the interface names and table rows
+// names implements policy.Names: it answers questions about the interface names and table rows
 // that entries carry in place of this host's numbers.
 type names struct{ m *Translated }
 

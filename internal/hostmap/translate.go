@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/bpf/layout"
+	"github.com/mapgossip/mapgossip/internal/engine"
+	"github.com/mapgossip/mapgossip/internal/engine/policy"
 	"github.com/mapgossip/mapgossip/internal/field/host"
 	"github.com/mapgossip/mapgossip/internal/field/schema"
 	"github.com/mapgossip/mapgossip/internal/hostmap/ports"
@@ -34,7 +36,7 @@ type Translated struct {
 	anyCPU       bool   // A write on any one CPU is a change of the element.
 	zeros        []byte // one CPU's value in a new element; nil unless anyCPU is set
 	// levels is reconcile.Map.Levels, or nil.
-	levels func(key []byte) func(cpu reconcile.Content) bool
+	levels func(key []byte) func(cpu engine.Content) bool
 	// noInPlace is why the agent cannot overwrite an element and leave its local and count fields untouched. It is nil if the
 	// agent can, or if there are no such fields.
 	noInPlace error
@@ -168,38 +170,44 @@ func (m *Translated) String() string {
 }
 
 func (m *Translated) Instruct(r *reconcile.Map) {
-	if m.subset != nil {
-		r.Capacity.Private = m.subset.Private
-	}
-	if r.Numbers.Names = nil; m.HasNames() {
-		r.Numbers.Names = names{m}
-	}
-	value := &m.schema.Value
-	r.Values.AppendLocal = value.AppendLocal
-	r.Values.AppendCounts = value.AppendCounts
-	r.Values.AppendInserted = value.AppendInserted
-	r.Values.WithTimes = value.WithTimes
-	r.Values.HasLocalBits = value.HasLocalBits()
-	r.Values.HasInitial = value.HasInitial()
+	fields := m.describe()
+	r.SetFields(fields)
 	if m.anyCPU {
 		m.levels = r.Levels
 	}
-	if r.Conns.Deadlines.Of = nil; value.HasDeadline() {
-		r.Conns.Deadlines.Of = func(v []byte) int64 { return value.Deadline(v) }
-	}
-	if !value.Has() {
-		r.Values.SetNormal(nil, nil, nil)
-		return
-	}
-	normal := func(dst, v []byte) []byte { return value.Normal(dst, v, m.Host()) }
-	if !value.HasKind(schema.Time) {
-		r.Values.SetNormal(normal, nil, nil)
-		return
-	}
-	if m.keepsLater && m.Map.Shape().CPUs == 0 {
+	if fields.Steady != nil && m.keepsLater && m.Map.Shape().CPUs == 0 {
 		m.overwrites = r.Conns.Overwrites
 	}
-	r.Values.SetNormal(normal, m.steady, func(a, b []byte) (int64, time.Duration) { return value.Later(a, b, m.Host()) })
+}
+
+// describe returns what policies must know of the map's fields.
+func (m *Translated) describe() policy.Fields {
+	value := &m.schema.Value
+	f := policy.Fields{
+		AppendLocal:    value.AppendLocal,
+		AppendCounts:   value.AppendCounts,
+		AppendInserted: value.AppendInserted,
+		WithTimes:      value.WithTimes,
+		HasLocalBits:   value.HasLocalBits(),
+		HasInitial:     value.HasInitial(),
+	}
+	if m.subset != nil {
+		f.Private = m.subset.Private
+	}
+	if m.HasNames() {
+		f.Names = names{m}
+	}
+	if value.HasDeadline() {
+		f.Deadline = value.Deadline
+	}
+	if value.Has() {
+		f.Normal = func(dst, v []byte) []byte { return value.Normal(dst, v, m.Host()) }
+	}
+	if value.HasKind(schema.Time) {
+		f.Steady = m.steady
+		f.Later = func(a, b []byte) (int64, time.Duration) { return value.Later(a, b, m.Host()) }
+	}
+	return f
 }
 
 // steady appends the bytes of a value in shared form that a mere use does not change.
@@ -346,17 +354,17 @@ func (m *Translated) Lookup(key []byte) ([]byte, error) {
 
 // Unlisted implements Map. An array element whose only nonzero bytes are counters counts as absent, although programs still read
 // it. Unlisted returns that element.
-func (m *Translated) Unlisted(key, _ []byte) reconcile.Content {
+func (m *Translated) Unlisted(key, _ []byte) engine.Content {
 	own, err := m.HostKey(key)
 	if err != nil || len(m.counters) == 0 {
-		return reconcile.Content{}
+		return engine.Content{}
 	}
 	value, err := m.Map.Lookup(own)
 	if err != nil {
-		return reconcile.Content{}
+		return engine.Content{}
 	}
 	value, _ = m.appendSharedValue(nil, own, value)
-	return reconcile.Content{Present: true, Value: value}
+	return engine.Content{Present: true, Value: value}
 }
 
 // Scan implements mapwatch.Map. It skips elements whose key contains a number that this host cannot name. An element whose CPUs
@@ -646,7 +654,7 @@ func (m *Translated) HasTimeWithin(value []byte, d time.Duration) bool {
 
 // WrittenEarlier returns one function for each remembered jump of the wall clock. A jump shifts the wall times that kernel
 // elements translate to. Given an entry's value that the agent wrote before that jump, the function appends the value that a
-// lookup of the unchanged element returns today. See reconcile.Opening. m may be nil.
+// lookup of the unchanged element returns today. See restore.Opening. m may be nil.
 func (m *Translated) WrittenEarlier() (moved []func(dst, value []byte) []byte) {
 	if !m.HasTimes() {
 		return nil

@@ -7,15 +7,15 @@ import (
 	"sync"
 
 	"github.com/mapgossip/mapgossip/internal/bpf/layout"
+	"github.com/mapgossip/mapgossip/internal/counter"
 	"github.com/mapgossip/mapgossip/internal/field/schema"
-	"github.com/mapgossip/mapgossip/internal/reconcile"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
 // Windows is the mapwatch.Tally of a map whose programs reset their counters periodically, as a
 // fixed-window rate limiter does. Hosts then never have the same sums, so each element receives
 // only the counts that fall into its own window. Members exchange two numbers per counter, see
-// reconcile.Window.Exchange.
+// counter.Window.Exchange.
 //
 // Windows keeps no state in the kernel. What a restart of the agent loses affects only the current
 // window.
@@ -28,8 +28,8 @@ type Windows struct {
 	now      func() int64 // the boot clock
 
 	mu       sync.Mutex
-	elements map[string]*reconcile.Window // by key, in host form
-	shared   map[string]*reconcile.Window // the elements in which other hosts may be counting too
+	elements map[string]*counter.Window // by key, in host form
+	shared   map[string]*counter.Window // the elements in which other hosts may be counting too
 }
 
 func openWindows(t *Translated, since mapwatch.Counter, counters []mapwatch.Counter, value layout.Layout, member string, now func() int64) (*Windows, error) {
@@ -40,7 +40,7 @@ func openWindows(t *Translated, since mapwatch.Counter, counters []mapwatch.Coun
 	author := fnv.New64a()
 	author.Write([]byte(member))
 	return &Windows{kernel: kernel, shape: t.Map.Shape(), since: schema.Counter(since), counters: t.counters, author: author.Sum64(), now: now,
-		elements: make(map[string]*reconcile.Window), shared: make(map[string]*reconcile.Window)}, nil
+		elements: make(map[string]*counter.Window), shared: make(map[string]*counter.Window)}, nil
 }
 
 // Windows returns the Tally of a map whose programs reset their counters periodically, or nil for
@@ -69,10 +69,10 @@ func (w *Windows) forgetLocked(key string) {
 	delete(w.shared, key)
 }
 
-func (w *Windows) elementLocked(key []byte) *reconcile.Window {
+func (w *Windows) elementLocked(key []byte) *counter.Window {
 	e := w.elements[string(key)]
 	if e == nil {
-		e = reconcile.NewWindow(len(w.counters), max(w.shape.CPUs, 1))
+		e = counter.NewWindow(len(w.counters), max(w.shape.CPUs, 1))
 		e.Narrow = narrowOf(w.counters)
 		w.elements[string(key)] = e
 	}
@@ -82,7 +82,7 @@ func (w *Windows) elementLocked(key []byte) *reconcile.Window {
 // Report records the totals that another host has counted for a key, given in host form. at must
 // not be later than the moment at which that host read them. The caller must then call Exchange,
 // which adds the counts to the element.
-func (w *Windows) Report(key []byte, author reconcile.Author, at int64, totals []uint64) {
+func (w *Windows) Report(key []byte, author counter.Author, at int64, totals []uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.elementLocked(key).Report(author, at, totals)

@@ -9,8 +9,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/conn"
+	"github.com/mapgossip/mapgossip/internal/engine/policy"
 	"github.com/mapgossip/mapgossip/internal/field/schema"
-	"github.com/mapgossip/mapgossip/internal/reconcile"
 )
 
 // Four options decide when an idle element is deleted: IdleTimeout, Refresh, Expire and Timer. This
@@ -83,10 +84,10 @@ func (p *Parsed) ExpiryScanLimit() time.Duration {
 		limit = min(limit, p.Expire/4)
 	}
 	if p.IdleTimeout > 0 { // With IdleTimeout alone, the agent may manage bpf_timers too, so scan as often as for Timer.
-		limit = min(limit, p.IdleTimeout/reconcile.TimerScans)
+		limit = min(limit, p.IdleTimeout/conn.TimerScans)
 	}
 	if p.Timer > 0 {
-		limit = min(limit, p.Timer/reconcile.TimerScans)
+		limit = min(limit, p.Timer/conn.TimerScans)
 	}
 	return limit
 }
@@ -105,8 +106,8 @@ func ActivityOptions(c MapConfig) string {
 // Rules converts the options of p to the form that reconcile.Map takes. scanInterval is the time
 // between scans, which stands in for Refresh if no map with links sets that. hasTimer reports
 // whether the values of the named map have a bpf_timer.
-func (s Set) Rules(p *Parsed, scanInterval time.Duration, hasTimer func(name string) bool) reconcile.Options {
-	o := reconcile.Options{
+func (s Set) Rules(p *Parsed, scanInterval time.Duration, hasTimer func(name string) bool) policy.Options {
+	o := policy.Options{
 		OneHost:      p.Deletes == DeletesNewest || p.Apply == ApplyTakeover,
 		Copies:       HasCopies(p.MapConfig),
 		Apart:        p.Into != "",
@@ -142,22 +143,22 @@ func (s Set) Rules(p *Parsed, scanInterval time.Duration, hasTimer func(name str
 }
 
 // policies returns whether local updates and local deletes are replicated, kept local, or undone.
-func policies(o MapOptions) (updates, deletes reconcile.Fate) {
+func policies(o MapOptions) (updates, deletes policy.Fate) {
 	switch {
 	case o.Direction == DirectionReceive:
-		return reconcile.FateUndo, reconcile.FateUndo
+		return policy.FateUndo, policy.FateUndo
 	case o.Events == EventsDelete:
-		return reconcile.FateStay, reconcile.FateSpread
+		return policy.FateStay, policy.FateSpread
 	case o.Events == EventsUpdate:
-		return reconcile.FateSpread, reconcile.FateStay
+		return policy.FateSpread, policy.FateStay
 	case o.Deletes == DeletesNone:
-		return reconcile.FateSpread, reconcile.FateUndo
+		return policy.FateSpread, policy.FateUndo
 	// A host may delete only its own elements. That does not apply with takeover, where the active
 	// host may delete its peer's too.
 	case o.Deletes == DeletesNewest && o.Apply != ApplyTakeover:
-		return reconcile.FateSpread, reconcile.FateOwn
+		return policy.FateSpread, policy.FateOwn
 	}
-	return reconcile.FateSpread, reconcile.FateSpread
+	return policy.FateSpread, policy.FateSpread
 }
 
 func checkIdleTimeout(m MapConfig) error {
@@ -256,7 +257,7 @@ func (s Set) expiresCounters(m Parsed) bool {
 func (s Set) risksSplitBrain(m Parsed) bool {
 	protected := func(p Parsed) bool { return p.IdleTimeout > 0 || p.Refresh > 0 || p.Timer > 0 }
 	updates, deletes := policies(m.MapOptions)
-	twoWay := updates == reconcile.FateSpread && deletes == reconcile.FateSpread && m.Direction != DirectionSend
+	twoWay := updates == policy.FateSpread && deletes == policy.FateSpread && m.Direction != DirectionSend
 	if m.Apply != ApplyTakeover || !twoWay || m.Deletes == DeletesAll || protected(m) || s.IsKept(m.Name) {
 		return false
 	}

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/engine"
+	"github.com/mapgossip/mapgossip/internal/engine/policy"
 )
 
 const (
@@ -33,9 +35,8 @@ const (
 // HAZARD: two hosts fight over a value that differs each time in bytes without a time field. That
 // looks like ordinary updates, and is not reported.
 type Fights struct {
-	options *Options
-	store   *crdt.Store
-	values  *Values
+	options *policy.Options
+	values  *policy.Values
 	member  string // this member's ID
 
 	contested map[string]*rounds // by key
@@ -44,10 +45,10 @@ type Fights struct {
 // rounds is a series of equal rounds at one key. The latest round is not over, so it may still differ.
 type rounds struct {
 	count    int
-	theirs   fingerprint // the content that each round has replaced
-	left     fingerprint // the content that the earlier rounds have left behind
-	ours     fingerprint // the content that this host has written last
-	opponent string      // the member whose entry the latest round has replaced
+	theirs   engine.Fingerprint // the content that each round has replaced
+	left     engine.Fingerprint // the content that the earlier rounds have left behind
+	ours     engine.Fingerprint // the content that this host has written last
+	opponent string             // the member whose entry the latest round has replaced
 
 	began, latest int64         // boot times at which the first and the latest round began
 	pause         time.Duration // the longest recent time between two rounds
@@ -60,28 +61,25 @@ type Fight struct {
 	Example         []byte   // Example is one of the keys.
 }
 
-// note takes a change of this host, before the store merges it over the entry in a slot.
-func (f *Fights) note(slot crdt.Slot, e *crdt.Entry, now int64) {
-	if f.options.hasConnections() { // The host that gets the packets rightly overwrites the other one.
-		return
-	}
+// note takes a change of this host.
+func (f *Fights) note(c *engine.Change) {
+	cur, e, now := &c.Was, &c.Entry, c.Now
 	r := f.contested[string(e.Key)]
-	if r == nil && f.store.VersionAt(slot).Member == f.member {
+	if !c.Known || (r == nil && cur.Version.Member == f.member) {
 		return
 	}
-	cur, _ := f.store.At(slot)
-	if e.Compare(cur) <= 0 {
+	if f.options.HasConnections() { // The host that gets the packets rightly overwrites the other one.
 		return
 	}
-	ours := f.values.timeless(contentOf(*e))
-	theirs := f.values.timeless(contentOf(cur))
+	ours := f.values.Timeless(engine.ContentOf(*e))
+	theirs := f.values.Timeless(engine.ContentOf(*cur))
 	beginsRound := cur.Version.Member != f.member && ours != theirs
 	switch {
 	case !beginsRound:
 		if r != nil {
 			r.ours = ours
 		}
-	case f.isRoutine(&cur, e):
+	case f.isRoutine(cur, e):
 		delete(f.contested, string(e.Key))
 	case r != nil:
 		r.begin(theirs, ours, cur.Version.Member, now)
@@ -105,14 +103,14 @@ func (f *Fights) isRoutine(cur, e *crdt.Entry) bool {
 	case o.EvictDeletes, o.HasCounts: // The delete may be an eviction, or the reset of a counter.
 		return true
 	case cur.Deleted: // The earlier entry may have run out. If not, the host that deleted it sees the fight.
-		return o.Expire > 0 || cur.IsDrop() || f.values.latest(e.Value) != 0
+		return o.Expire > 0 || cur.IsDrop() || f.values.Latest(e.Value) != 0
 	}
-	end := f.values.latest(cur.Value)
+	end := f.values.Latest(cur.Value)
 	return end != 0 && end <= e.Version.Time.Wall
 }
 
 // begin starts a round in which ours replaces theirs, the content that the opponent has written.
-func (r *rounds) begin(theirs, ours fingerprint, opponent string, now int64) {
+func (r *rounds) begin(theirs, ours engine.Fingerprint, opponent string, now int64) {
 	leftSame := r.count == 1 || r.ours == r.left
 	continues := theirs == r.theirs && r.ours != theirs && leftSame && !r.isOver(now)
 	if continues {
@@ -156,7 +154,7 @@ func (f *Fights) Current(now int64) (fight Fight, found bool) {
 		if at, listed := slices.BinarySearch(fight.Members, r.opponent); !listed {
 			fight.Members = slices.Insert(fight.Members, at, r.opponent)
 		}
-		if r.theirs == absence || r.left == absence {
+		if r.theirs == engine.Absent || r.left == engine.Absent {
 			fight.Deletes = true
 		} else {
 			fight.Values = true
@@ -166,12 +164,4 @@ func (f *Fights) Current(now int64) (fight Fight, found bool) {
 		f.contested = nil // A Go map never shrinks.
 	}
 	return fight, found
-}
-
-// hasConnections reports whether options or types suggest that the elements are connections.
-func (o *Options) hasConnections() bool { return o.tracksUse() || o.Keeps || o.Pair || o.Connections }
-
-// timeless returns a fingerprint of a content's relevant bytes, apart from its time fields.
-func (v *Values) timeless(c Content) fingerprint {
-	return Content{c.Present, v.reduce(v.withoutTimes(), c, 0)}.fingerprint(v.seed)
 }

@@ -8,16 +8,21 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/engine"
+	"github.com/mapgossip/mapgossip/internal/engine/policy"
 )
 
 // arena feeds a Fights without a Map.
 type arena struct {
 	Fights
-	now int64
+	store *crdt.Store
+	now   int64
 }
 
 func newArena() *arena {
-	return &arena{Fights: Fights{options: &Options{}, store: crdt.NewStore(4, 1), values: &Values{seed: maphash.MakeSeed()}, member: "self"}}
+	store := crdt.NewStore(4, 1)
+	values := &policy.Values{Values: &engine.New(store, "self", nil, maphash.MakeSeed()).Values}
+	return &arena{Fights: Fights{options: &policy.Options{}, values: values, member: "self"}, store: store}
 }
 
 // round lets the opponent insert a key and this host delete it, and then lets time pass.
@@ -25,7 +30,8 @@ func (a *arena) round(key int, opponent string, pause time.Duration) {
 	k := binary.BigEndian.AppendUint32(nil, uint32(key))
 	slot, _, _ := a.store.Merge(crdt.Entry{Key: k, Value: []byte{1}, Version: crdt.Version{Time: crdt.Timestamp{Wall: a.now + 1}, Member: opponent}})
 	e := crdt.Entry{Key: k, Deleted: true, Version: crdt.Version{Time: crdt.Timestamp{Wall: a.now + 2}, Member: a.member}}
-	a.note(slot, &e, a.now)
+	was, _ := a.store.At(slot)
+	a.note(&engine.Change{Entry: e, Was: was, Known: true, Now: a.now})
 	a.store.Merge(e)
 	a.now += int64(pause)
 }

@@ -2,87 +2,41 @@ package reconcile
 
 import (
 	"hash/maphash"
+	"slices"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/conn"
+	"github.com/mapgossip/mapgossip/internal/engine"
+	"github.com/mapgossip/mapgossip/internal/engine/policy"
+	"github.com/mapgossip/mapgossip/internal/restore"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// Map compares one kernel map with its store. Each method takes one event, and Ready returns what the caller must do about it.
-//
-// No method blocks, reads a clock or makes a system call. A boot time is a value of mapwatch.Kernel.Now, and a wall time counts
-// nanoseconds since 1970. A parameter named now is the present boot time. A Map is not safe for concurrent use.
+// Map is one replicated map. Each method takes one event, and Ready returns what the caller must do
+// about it. No method blocks. A Map is not safe for concurrent use.
 type Map struct {
-	Store     *crdt.Store // the replicated entries; only the Map merges into it
-	Values    Values      // which bytes of a value count as a change
-	Unsettled Unsettled   // the keys that must be looked up in the kernel
-	Backlog   Backlog     // the entries that the kernel map lacks
-	Rechecks  Rechecks    // the keys that the next change scan must compare
-	Capacity  Capacity    // how many elements the kernel map has, and can hold
-	Conns     Conns       // the lifetime of connections
-	LRU       LRU         // what an LRU map needs beyond a hash map
-	Numbers   Numbers     // handles fields that are valid on one host only, such as interface indexes
-	List      List        // what a blocklist needs beyond a plain map
-	Fights    Fights      // detects hosts that keep undoing each other
-	FirstRead FirstRead   // what becomes of the elements that a loader has written
-	Loader    LoaderKeys  // what this host's loader has written
-	Standby   Standby
-	Stamps    Stamps // makes the versions of local changes
-	Counters  Counters
-	Lags      Lags
-	NoValues  bool // records of updates lack the value, so a recorded delete needs a lookup, too
-	NoRecords bool // the kernel map has no hooks, so no record can be on its way
-	// FullCopies is how many copies each key has once its entry is written. It is 0 with Options.Apart.
-	FullCopies int
-	Access     Access // Access may be set at any time.
-	// NearConnections means that this host also replicates a table of connections.
-	NearConnections bool
+	*policy.Map
+	Start  *restore.Start
+	Conns  *conn.Conns
+	List   List
+	Fights Fights
+	Lags   Lags
 
-	restored *restored // what the Past says about the kernel map; nil once the first scan is over
-	member   string
-	options  Options
-	totals   *Counts // set if this Map stores the counter totals of a Counts instead of a kernel map's entries
+	isPlain  bool // The map has no policy of its own, see IsPlain.
+	hasConns bool // The policies of Conns stay once they have applied, because they have state.
 
-	hasOptions bool  // the options are not plain; comparing them would be too slow for each key
-	array      bool  // the kernel map is an array, whose elements are zeroed instead of deleted
-	unbound    bool  // there is no kernel map, see Opening.Closed
-	movedAt    int64 // boot time: when ClocksMoved was last called
-	lastRead   int64 // wall time: entries with an earlier time are late, see late.go
-
-	keys      keyTable
-	cpus      cpuNotes
-	rewritten slotSet // These entries stem from a rewrite of an equal value, see record_repeats.go.
-
-	uses  listUses
-	found found // differences that are looked up at once, see plain_found.go
-
-	out  Ready       // what the next Ready returns
-	last Ready       // what Ready returned last; out and last swap their memory
-	next [][]byte    // a buffer that Prefetch reuses
-	read []crdt.Slot // the slots of the keys that Scanned got last, so that Conns.Age need not search for them
+	scan    *Scan // scan is the one whose elements the engine is judging, or nil.
+	spots   []crdt.Spot
+	blindAt int64 // A change scan of this boot time has ignored deletes. A later full scan resets it.
+	found   found
+	due     []*engine.UnsettledKey // due has the keys of the latest DueLookups.
+	recent  []RecentKey
+	last    Ready // last is what Ready has returned last. Its memory is used again.
 }
 
-// Counters count the events of a Map, and never decrease. The JSON names are a contract.
-type Counters struct {
-	Local        uint64 `json:"local"`         // local changes that became versions
-	Remote       uint64 `json:"remote"`        // entries of other members that won the merge
-	Applied      uint64 `json:"applied"`       // writes that the kernel took
-	ApplyErrors  uint64 `json:"apply_errors"`  // writes that the kernel refused
-	Echoes       uint64 `json:"echoes"`        // records of this member's own writes, recognised by their content
-	Settled      uint64 `json:"settled"`       // unsettled keys that were looked up and settled
-	SettleWrites uint64 `json:"settle_writes"` // settled keys whose entry was written over an older element
-	SettleStamps uint64 `json:"settle_stamps"` // local changes that a lookup found and no record had reported
-	Undeleted    uint64 `json:"undeleted"`     // local deletes that the agent undid by writing the entry again
-	Refreshed    uint64 `json:"refreshed"`     // new versions that were made only because a program uses the element
-	Expired      uint64 `json:"expired"`       // entries deleted because no member had written or refreshed them
-	Scans        uint64 `json:"scans"`         // scans of the whole map
-	ScanFound    uint64 `json:"scan_found"`    // keys that differed in a scan and in the lookup that followed
-	Evicted      uint64 `json:"evictions"`     // keys that the kernel evicted
-	FutureTimes  uint64 `json:"future_times"`  // entries of other members refused because their time is too far ahead
-}
-
-// New is Open for a kernel map without a Past.
-func New(shape mapwatch.Shape, options Options, member string, clock *crdt.Clock, seed maphash.Seed) *Map {
-	return Open(shape, options, member, clock, seed, Past{}, Opening{})
+// New is Open for a kernel map without a past.
+func New(shape mapwatch.Shape, options policy.Options, member string, clock *crdt.Clock, seed maphash.Seed) *Map {
+	return Open(shape, options, member, clock, seed, restore.Past{}, restore.Opening{})
 }
 
 // NewStore returns an empty store for a kernel map of the given shape.
@@ -92,107 +46,152 @@ func NewStore(shape mapwatch.Shape) *crdt.Store {
 	return store
 }
 
-// assemble connects the parts of a Map.
-func assemble(store *crdt.Store, shape mapwatch.Shape, options Options, member string, clock *crdt.Clock, seed maphash.Seed) *Map {
-	m := &Map{
-		Store:  store,
-		Lags:   Lags{from: lagOff},
-		Values: Values{seed: seed},
-		member: member,
-		array:  shape.IsArray(),
+// Open returns the Map that continues a past, and takes over its memory. The kernel map needs a first
+// scan. member is this member's ID. Start.Close ends the Map.
+func Open(shape mapwatch.Shape, options policy.Options, member string, clock *crdt.Clock, seed maphash.Seed, past restore.Past, how restore.Opening) *Map {
+	store := past.Store
+	if store == nil {
+		store = NewStore(shape)
 	}
-	m.Stamps = Stamps{clock: clock, progress: store.Progress(), member: member, options: &m.options, values: &m.Values}
-	m.Numbers, m.FirstRead = Numbers{m: m}, FirstRead{m: m}
-	m.Loader = LoaderKeys{m: m}
-	m.uses = listUses{m: m}
-	m.List = List{options: &m.options, store: store, values: &m.Values, capacity: &m.Capacity, conns: &m.Conns, fixed: m.array}
-	m.Fights = Fights{options: &m.options, store: store, values: &m.Values, member: member}
-	m.Standby = Standby{store: store, keys: &m.keys, member: member}
-	m.Backlog = Backlog{options: &m.options, store: store, keys: &m.keys, capacity: &m.Capacity, standby: &m.Standby, unsettled: &m.Unsettled, conns: &m.Conns, lru: &m.LRU, out: &m.out}
-	m.Unsettled.conns = &m.Conns
-	m.Unsettled.clear()
-	m.Capacity = Capacity{options: &m.options, store: store, keys: &m.keys, lru: shape.Evicts()}
-	m.Capacity.SetSize(shape)
-	m.Conns.attach(m)
-	m.LRU.attach(m)
-	m.SetOptions(options)
+	m := &Map{Map: policy.New(engine.New(store, member, clock, seed), shape, options), Lags: Lags{from: lagOff}}
+	m.Start = restore.Begin(m.Map, past, how)
+	m.Conns = conn.New(m.Map, m.Start)
+	m.List = List{m: m, maxLasting: how.MaxLasting}
+	m.Fights = Fights{options: &m.Options, values: &m.Values, member: member}
+	m.choosePolicies()
 	return m
 }
 
-// mergeChange merges an entry into the store. Use it for each version that a program may have caused, here or on another host.
-func (m *Map) mergeChange(e crdt.Entry, now int64) (slot crdt.Slot, won bool, err error) {
-	m.Conns.merging(&e, now)
-	m.Loader.merging(&e)
-	if m.unbound && m.restored.stayed() {
-		slot, won, err = m.mergeUnwritten(e)
+// choosePolicies gives the engine the policies that the map needs. The engine asks them in this order.
+func (m *Map) choosePolicies() {
+	first, last := m.Policies()
+	m.hasConns = m.hasConns || m.Conns.Applies()
+	hasOptions := m.Options != policy.Options{Static: m.Options.Static}
+	m.isPlain = len(first)+len(last) == 0 && !m.hasConns && !hasOptions && !m.Array && m.Values.Normal == nil
+	if m.hasConns {
+		m.SetPolicies(slices.Concat(first, []engine.Policy{m.Conns.Versions(), m.common(), m.Conns.Policy()}, last)...)
 	} else {
-		slot, won, err = m.Store.Merge(e)
-	}
-	if won {
-		m.Conns.merged(slot, e.Deleted)
-	}
-	return slot, won, err
-}
-
-// mergeLocal is mergeChange for a change by a program of this host. Expiry and the edits of operators bypass it.
-func (m *Map) mergeLocal(e crdt.Entry, now int64) (slot crdt.Slot, won bool, err error) {
-	e.Version = m.versionOfChange(e)
-	slot, known := m.Store.Find(e.Key)
-	if known {
-		if use, isUse := m.uses.of(slot, &e); isUse {
-			return m.mergeChange(use, now)
-		}
-		m.Fights.note(slot, &e, now)
-	}
-	return m.mergeChange(e, now)
-}
-
-// changed queues the new entry in a slot to be saved and sent. from is the member that sent the entry, or empty for a local
-// change.
-func (m *Map) changed(slot crdt.Slot, from string) {
-	m.out.changed(slot, from)
-	m.Rechecks.touch(slot)
-	m.rewritten.remove(slot)
-	m.Loader.changed(slot)
-	m.uses.forget(slot)
-	m.Conns.changed(slot)
-	if m.Capacity.lru {
-		m.LRU.changed(slot)
+		m.SetPolicies(slices.Concat(first, []engine.Policy{m.common()}, last)...)
 	}
 }
 
-// PrefetchKeys is how many keys Prefetch loads at most.
-const PrefetchKeys = 128
-
-// Prefetch loads the memory of the next keys, key(0) to key(n-1), into the CPU's cache, for at most PrefetchKeys keys. The CPU
-// then waits for memory once for all keys, instead of once for each.
-func (m *Map) Prefetch(n int, key func(i int) []byte) {
-	m.keys.prefetch(m.prefetchEntries(n, key))
-	if m.totals != nil {
-		m.totals.prefetch(n, key)
+// common returns what each map needs around the engine: its beginning, its scans and its reports.
+func (m *Map) common() engine.Policy {
+	return engine.Policy{
+		Judge: m.judge,
+		Stamp: m.Start.Stamp,
+		Admit: m.admit,
+		Observer: engine.Observer{
+			Decided: m.decided,
+			Merged:  m.merged,
+			Written: m.written,
+			Arrived: m.Start.Arrived,
+			Freed:   m.freed,
+		},
 	}
 }
 
-// prefetchEntries is Prefetch for the store alone. It returns the result of crdt.Store.Prefetch.
-func (m *Map) prefetchEntries(n int, key func(i int) []byte) []crdt.Slot {
-	m.next = m.next[:0]
-	for i := range min(n, PrefetchKeys) {
-		m.next = append(m.next, key(i))
+func (m *Map) judge(s *engine.Sighting) {
+	switch s.Source {
+	case engine.FromRecord:
+		m.JudgeRepeat(s)
+	case engine.FromScan:
+		m.judgeScanned(s)
+	default:
+		m.Start.Judge(s)
 	}
-	defer clear(m.next)
-	return m.Store.Prefetch(m.next)
 }
 
-// renew gives e the new version v although no program has changed the element, and reports whether v has won. If so, renew queues
-// the entry to be saved and sent, and increments Counters.Refreshed.
-func (m *Map) renew(slot crdt.Slot, e crdt.Entry, v crdt.Version, now int64) bool {
-	e.Version = v
-	_, won, err := m.mergeChange(e, now)
-	if err != nil || !won {
-		return false
+func (m *Map) admit(c *engine.Change) bool {
+	c.Late = c.Late && m.Phase != policy.Refilling // The entry wins over the contents of a new kernel map.
+	return m.Conns.Contest(c)
+}
+
+func (m *Map) decided(s *engine.Sighting) {
+	m.Start.Decided(s)
+	switch s.Source {
+	case engine.FromRecord:
+		m.reportRecord(s)
+	case engine.FromLookup:
+		m.recheck(s)
+		m.reportLookup(s)
+	case engine.FromScan:
+		m.suspected(s)
 	}
-	m.Counters.Refreshed++
-	m.changed(slot, "")
-	m.out.Unrecorded = append(m.out.Unrecorded, slot)
-	return true
+}
+
+func (m *Map) merged(c *engine.Change) {
+	m.Rechecks.Touch(c.Slot)
+	m.NoteRewrite(c)
+	m.Start.Merged(c)
+	m.Conns.NoteWriter(c)
+	m.noteRecent(c)
+	m.reportChange(c)
+}
+
+func (m *Map) written(w *engine.Write) {
+	m.Rechecks.Touch(w.Slot)
+	m.Start.Written(w)
+	m.reportWrite(w)
+}
+
+func (m *Map) freed(slot crdt.Slot) {
+	m.Start.Freed(slot)
+	m.Rechecks.Freed(m.Store, slot)
+}
+
+// IsPlain reports whether the map is a hash map without options and fields, whose first scan is over.
+// An event then concerns only its own key.
+func (m *Map) IsPlain() bool {
+	return m.isPlain && m.Phase == policy.Running && !m.Closed && !m.NoValues
+}
+
+// SetOptions is that of policy.Map.
+func (m *Map) SetOptions(o policy.Options) {
+	m.Conns.OptionsChanging(&o)
+	m.Map.SetOptions(o)
+	m.choosePolicies()
+}
+
+// SetFields describes the values. Call it before the first event.
+func (m *Map) SetFields(f policy.Fields) {
+	m.Values.SetFields(f)
+	m.choosePolicies()
+}
+
+// StandBy puts the map on standby. wall is now as wall time.
+func (m *Map) StandBy(now, wall int64) {
+	m.Standby.Begin(now, wall)
+	m.choosePolicies()
+}
+
+// TakeOver is that of conn.Conns. wall is now as wall time.
+func (m *Map) TakeOver(now, wall int64) []crdt.Slot {
+	if m.Standby.On() {
+		m.Lags.restart(wall)
+	}
+	return m.Conns.TakeOver(now)
+}
+
+// Record is that of the engine. With Options.Copies, c.Map is the index of the copy.
+func (m *Map) Record(c *mapwatch.Change, wall, now int64) (_ crdt.Slot, won bool) {
+	if m.Start.Overrules(c) {
+		return 0, false
+	}
+	return m.Engine.Record(c, wall, now)
+}
+
+// Newest is that of policy.Map.
+func (m *Map) Newest(key []byte, copies []engine.Content) engine.Content {
+	return m.Map.Newest(key, copies, m.Conns.LastLookups.Unused(key))
+}
+
+// Busy reports whether the tombstone in a slot must stay in the store, because the kernel map may still have the key or be
+// about to get it. If not, the Map forgets the key, and the store may reuse the slot.
+func (m *Map) Busy(slot crdt.Slot) bool {
+	if neverWrites := m.Options.SendOnly || m.Closed; neverWrites && m.Keys.Base(slot) == engine.Absent {
+		m.Keys.Synced(slot) // The kernel has nothing to delete.
+	}
+	awaitsFirstScan := (m.Phase == policy.Refilling && !m.Closed) || m.Start.MayBeUnwritten(slot)
+	return awaitsFirstScan || m.Conns.NeedsTombstone(slot) || !m.Free(slot)
 }

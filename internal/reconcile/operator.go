@@ -1,6 +1,9 @@
 package reconcile
 
-import "github.com/mapgossip/mapgossip/crdt"
+import (
+	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/engine"
+)
 
 // An edit is a write that a person or a script requests of the agent.
 //
@@ -20,12 +23,12 @@ const (
 )
 
 // PreviewEdit returns the Effect that Edit would have, and changes nothing.
-func (m *Map) PreviewEdit(key []byte, c Content) Effect {
+func (m *Map) PreviewEdit(key []byte, c engine.Content) Effect {
 	cur, known := m.Store.Get(key)
-	return m.effect(Content{known && !cur.Deleted, cur.Value}, c)
+	return m.effect(engine.Content{Present: known && !cur.Deleted, Value: cur.Value}, c)
 }
 
-func (m *Map) effect(was, is Content) Effect {
+func (m *Map) effect(was, is engine.Content) Effect {
 	switch {
 	case !is.Present && !was.Present:
 		return EffectAbsent
@@ -33,7 +36,7 @@ func (m *Map) effect(was, is Content) Effect {
 		return EffectDeleted
 	case !was.Present:
 		return EffectAdded
-	case m.Values.holds(was, is):
+	case m.Values.Holds(was, is):
 		return EffectRenewed
 	}
 	return EffectChanged
@@ -43,25 +46,25 @@ func (m *Map) effect(was, is Content) Effect {
 // on standby if the agent manages the map's timers, because the active host lets only its own
 // timers delete elements.
 func (m *Map) EditDeletesCount() bool {
-	return !m.Standby.now || !m.Conns.startsTimers()
+	return !m.Standby.On() || !m.Options.AdoptsTimers()
 }
 
 // Edit gives a key a new version with the content c, and queues the entry for the kernel map. wall
 // is now as wall time. The first scan must be over. Edit does not retain the memory of its
 // arguments, and fails only if a size is wrong.
-func (m *Map) Edit(key []byte, c Content, wall, now int64) (crdt.Slot, Effect, error) {
+func (m *Map) Edit(key []byte, c engine.Content, wall, now int64) (crdt.Slot, Effect, error) {
 	return m.EditAs(key, c, m.EditVersion(key, c, wall, false), now)
 }
 
 // EditVersion returns the version that Edit gives a write, or that of an undo.
-func (m *Map) EditVersion(key []byte, c Content, wall int64, undoes bool) crdt.Version {
+func (m *Map) EditVersion(key []byte, c engine.Content, wall int64, undoes bool) crdt.Version {
 	cur, _ := m.Store.Get(key)
 	// If a tombstone is only one logical step after the entry, the owner treats it as an automatic
 	// delete and may refuse it. So the edit gets a later wall time than the entry, even if this
 	// host's clock is behind.
-	version := m.Stamps.version(max(wall, cur.Version.Time.Wall+1), cur.Version.Time)
-	if c.Present && m.isBare(c) {
-		return m.asZeroing(version)
+	version := m.Stamps.Version(max(wall, cur.Version.Time.Wall+1), cur.Version.Time)
+	if c.Present && m.IsBare(c) {
+		return m.AsZeroing(version)
 	}
 	if undoes {
 		version.Time = version.Time.AsUndo()
@@ -71,37 +74,8 @@ func (m *Map) EditVersion(key []byte, c Content, wall int64, undoes bool) crdt.V
 
 // EditAs is Edit with a version, which must be later than that of the key's entry. The error is
 // crdt.ErrDeleted if the store has had that version, and has collected the key's tombstone.
-func (m *Map) EditAs(key []byte, c Content, version crdt.Version, now int64) (crdt.Slot, Effect, error) {
-	cur, known := m.Store.Get(key)
-	was := Content{known && !cur.Deleted, cur.Value}
-	e := crdt.Entry{Key: key, Value: c.Value, Deleted: !c.Present, Version: version}
-	effect := m.effect(was, c)
-	prior := m.Values.fingerprint(was)
-	if slot, found := m.Store.Find(key); found { // A script can fight as a program does.
-		m.Fights.note(slot, &e, now)
-	}
-	slot, _, err := m.mergeChange(e, now)
-	if err != nil {
-		return 0, effect, err
-	}
-	m.Counters.Local++
-	m.changed(slot, "")
-	m.Loader.edited(slot)
-	m.out.Unrecorded = append(m.out.Unrecorded, slot)
-	if known { // An eviction or a pending delete of the key's earlier element must not withhold or undo this write.
-		m.Conns.edited(slot)
-		m.keys.unset(slot, flagEvicted)
-	}
-	// An unchanged entry is written, too, because a program may have changed the element since the
-	// last scan.
-	if !m.keys.waits(slot) {
-		m.keys.wait(slot, prior)
-	}
-	m.keys.set(slot, flagFresh)
-	m.Backlog.write(slot)
-	m.Unsettled.again(key, now)
-	if !e.Deleted {
-		m.Conns.editQueued(slot)
-	}
-	return slot, effect, nil
+func (m *Map) EditAs(key []byte, c engine.Content, version crdt.Version, now int64) (crdt.Slot, Effect, error) {
+	effect := m.PreviewEdit(key, c)
+	slot, err := m.Put(crdt.Entry{Key: key, Value: c.Value, Deleted: !c.Present, Version: version}, now)
+	return slot, effect, err
 }

@@ -11,17 +11,16 @@ const (
 
 // pace keeps a Scan from finding differences faster than lookups settle them.
 type pace struct {
-	from     uint64 // Counters.Settled when the scan began
-	differed int    // how many keys the scan has made unsettled
-	settled  int    // how many keys were settled between the start of the scan and the latest check
-	stalled  int    // how many checks in a row found no further settled key
+	from    uint64 // Counters.Settled when the scan began
+	settled int    // how many keys were settled between the start of the scan and the latest check
+	stalled int    // how many checks in a row found no further settled key
 }
 
 // Ahead reports whether the scan has found too many differences that are not settled yet. The
 // caller then pauses the scan until CaughtUp returns true. Ahead is false once settling has
 // stalled, see scanPatience. Ahead does not read the Map.
 func (s *Scan) Ahead() bool {
-	return s.pace.differed-s.pace.settled > scanAhead && s.pace.stalled < scanPatience
+	return s.Differed-s.pace.settled > scanAhead && s.pace.stalled < scanPatience
 }
 
 // CaughtUp reports whether the scan of m may continue. Call it every few milliseconds.

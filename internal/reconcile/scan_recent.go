@@ -1,6 +1,11 @@
 package reconcile
 
-import "github.com/mapgossip/mapgossip/crdt"
+import (
+	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/conn"
+	"github.com/mapgossip/mapgossip/internal/engine"
+	"github.com/mapgossip/mapgossip/internal/engine/policy"
+)
 
 // Origin says why a key counts as recently inserted, and so is read again between two scans.
 type Origin uint8
@@ -24,22 +29,21 @@ type RecentKey struct {
 // the key unsettled, as the next scan would. These reads ignore missing elements, and elements that
 // were only used. So they delete nothing, and only a program's write makes this host an owner.
 
-// noteRecent adds a key to Ready.Recent, if a change of its element would be replicated.
-func (m *Map) noteRecent(slot crdt.Slot, how Origin) {
-	heldBack := how == Received && m.Standby.now
-	if m.options.Updates == FateSpread && m.restored == nil && !heldBack {
-		m.out.Recent = append(m.out.Recent, RecentKey{slot, how})
+// noteRecent adds the key of a new entry to Ready.Recent, if a change of its element would be replicated.
+func (m *Map) noteRecent(c *engine.Change) {
+	if c.Deleted || m.Options.Updates != policy.FateSpread || m.Phase != policy.Running {
+		return
 	}
-}
-
-// noteRecentRecord calls noteRecent for a change that a hook has reported. The key is new if the
-// store has more live entries than entriesBefore.
-func (m *Map) noteRecentRecord(slot crdt.Slot, c Content, entriesBefore int) {
-	if entries, _ := m.Store.Len(); entries > entriesBefore {
-		m.noteRecent(slot, Inserted)
-	} else if c.Present {
-		m.noteRecent(slot, Rewritten)
+	origin := Inserted
+	switch s := c.Sighting; {
+	case c.Cause == engine.ByMember && c.Was.Deleted && !m.Standby.On():
+		origin = Received
+	case c.Cause != engine.ByProgram || s.Holds == engine.HoldsRewrite || conn.IsInPlace(c):
+		return
+	case !c.Was.Deleted && (s.Source == engine.FromRecord || s.Unsettled.Touched != 0):
+		origin = Rewritten
 	}
+	m.recent = append(m.recent, RecentKey{c.Slot, origin})
 }
 
 // RecentKey returns the key in a slot of Ready.Recent, or nil if its entry is deleted or has not
@@ -47,7 +51,7 @@ func (m *Map) noteRecentRecord(slot crdt.Slot, c Content, entriesBefore int) {
 func (m *Map) RecentKey(slot crdt.Slot) []byte {
 	e, known := m.Store.At(slot)
 	live := known && !e.Deleted
-	if live && (!m.keys.waits(slot) || m.Unsettled.find(e.Key) != nil) {
+	if live && (!m.Keys.Waits(slot) || m.Unsettled.Find(e.Key) != nil) {
 		return e.Key
 	}
 	return nil
@@ -56,20 +60,18 @@ func (m *Map) RecentKey(slot crdt.Slot) []byte {
 // Reread takes what a lookup has just read at the RecentKey of a slot, with one content for each
 // CPU. It reports whether that is a change which was not known yet. The key is then due for a
 // lookup at once.
-func (m *Map) Reread(slot crdt.Slot, kernel []Content, now int64) (changed bool) {
+func (m *Map) Reread(slot crdt.Slot, kernel []engine.Content, now int64) (changed bool) {
 	e, _ := m.Store.At(slot)
-	if m.Unsettled.find(e.Key) != nil {
+	if m.Unsettled.Find(e.Key) != nil {
 		return false
 	}
+	before := m.differing()
 	for _, c := range kernel {
-		if c.Present && decide(m.scanFacts(c, slot, true, false)) == verdictLookup {
-			if !m.confirmsAtOnce(e.Key, c, now, nil) {
-				m.unsettleScanned(e.Key, c, now, now-lookupDelay)
-			}
-			return true
+		if c.Present && m.differing() == before {
+			m.Read(e.Key, c, now, now-engine.LookupDelay)
 		}
 	}
-	return false
+	return m.differing() > before
 }
 
 // ScannedInserts works like Scanned, but handles only new keys. If the new keys are too many or the
@@ -78,25 +80,20 @@ func (m *Map) Reread(slot crdt.Slot, kernel []Content, now int64) (changed bool)
 func (m *Map) ScannedInserts(keys, values []byte, n int, at, now int64) (all bool) {
 	kb := len(keys) / n
 	vb := len(values) / n
-	entries, _ := m.Store.Len()
 	for i := range n {
 		key := keys[i*kb:][:kb]
-		kernel := Content{true, values[i*vb:][:vb]}
+		kernel := engine.Element(values[i*vb:][:vb])
 		slot, known := m.Store.Find(key)
-		if e, _ := m.Store.At(slot); known && !e.Deleted && m.keys.prior(slot) != absence {
+		if e, _ := m.Store.At(slot); known && !e.Deleted && m.Keys.Base(slot) != engine.Absent {
 			continue
 		}
-		if m.Unsettled.find(key) != nil || decide(m.scanFacts(kernel, slot, known, false)) != verdictLookup {
+		if m.Unsettled.Find(key) != nil || (known && m.Precedes(slot, kernel)) {
 			continue
 		}
-		pending := m.differing()
-		full := !m.Capacity.lru && entries+pending >= m.Capacity.limit
-		if pending >= scanAhead || full {
+		if m.differing() >= scanAhead || m.wouldOverflow() {
 			return false
 		}
-		if !m.confirmsAtOnce(key, kernel, at, nil) {
-			m.unsettleScanned(key, kernel, at, now)
-		}
+		m.Read(key, kernel, at, now)
 	}
 	return true
 }

@@ -50,8 +50,8 @@ const (
 	Both   Direction = "both"
 )
 
-// evidence is all that this member knows about the path to one other member.
-type evidence struct {
+// pathFacts is all that this member knows about the path to one other member.
+type pathFacts struct {
 	streams        transport.Streams // streams is the result of the last outbound TCP check.
 	segment        int               // segment is the reduced TCP segment size, or 0.
 	packets        bool              // The last ping was answered.
@@ -65,7 +65,7 @@ type evidence struct {
 }
 
 // diagnose returns the most specific fault that explains the evidence. It leaves Node and Addr empty.
-func (e evidence) diagnose() Diagnosis {
+func (e pathFacts) diagnose() Diagnosis {
 	switch e.streams {
 	case transport.Untried:
 		return Diagnosis{} // No check has ended yet.
@@ -115,7 +115,7 @@ func (e evidence) diagnose() Diagnosis {
 	return Diagnosis{Fault: NoReply}
 }
 
-func (e evidence) lostPackets() Direction {
+func (e pathFacts) lostPackets() Direction {
 	arrive := e.theirs != nil && e.theirs.Hears
 	switch {
 	case e.inboundPackets && !arrive:

@@ -90,7 +90,7 @@ func (c *Checker) Faults() (faults []Diagnosis) {
 		if p == nil || !p.checked {
 			continue
 		}
-		e := evidence{streams: p.tcp.Streams, segment: p.tcp.Segment, packets: !p.packets.active(), inboundPackets: c.receivesPackets(m, p),
+		e := pathFacts{streams: p.tcp.Streams, segment: p.tcp.Segment, packets: !p.packets.active(), inboundPackets: c.receivesPackets(m, p),
 			noConnection: !slices.Contains(callers, m.host()), refused: c.cfg.Network.Refusal(m.host())}
 		e.inboundFrames = e.inboundPackets || m.LastFrame > max(p.packets.boot, p.streams.boot)
 		if e.noConnection && stranger.IsValid() {

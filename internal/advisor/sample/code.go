@@ -10,8 +10,8 @@ import (
 	"github.com/mapgossip/mapgossip/internal/field/schema"
 )
 
-// evidence is what the code of the programs does with one number.
-type evidence struct {
+// codeUse is what the code of the programs does with one number.
+type codeUse struct {
 	clock     []code.Unit // clock has the units in which programs store the clock in the number.
 	ends      bool        // Programs add an offset to the clock that they store, as for an expiry.
 	inPlace   bool        // Programs store the clock in existing elements.
@@ -53,7 +53,7 @@ func (w *Watched) mayBeLocal(m code.Member) bool {
 func isIndex(u code.Use) bool { return u.Does == code.StoresInterface || u.Does == code.IsInterface }
 
 // evidence collects the uses of a word.
-func (w *Watched) evidence(of word) (t evidence) {
+func (w *Watched) evidence(of word) (t codeUse) {
 	for _, u := range w.Uses {
 		if u.Key != of.inKey() || !schema.Overlap(u.At, u.Bytes, of.at, of.bytes) {
 			continue
@@ -196,7 +196,7 @@ func unitOf(u code.Unit) (text string, known bool) {
 // hidesClock reports whether programs store only the clock in a number, but in a form that no Time
 // field can describe: in an unsupported unit, or in too few bytes. Sampled values cannot reveal
 // such a timestamp.
-func (t evidence) hidesClock(of word) bool {
+func (t codeUse) hidesClock(of word) bool {
 	if len(t.clock) != 1 || t.others {
 		return false
 	}
@@ -290,7 +290,7 @@ func (w *Watched) weighCode(of word, found *Advised, question string) (*Advised,
 }
 
 // weighClock is the part of weighCode that handles a number in which programs store the clock.
-func (w *Watched) weighClock(of word, t evidence, found *Advised) (*Advised, string) {
+func (w *Watched) weighClock(of word, t codeUse, found *Advised) (*Advised, string) {
 	text, known := unitOf(t.clock[0])
 	switch {
 	case t.others && found == nil, len(t.clock) > 1:

@@ -73,7 +73,7 @@ func (w *Watched) declared(fields []schema.Field) byteSet {
 
 // refutesCounter reports whether the name of a number or the programs' code shows another purpose: a
 // time, a reference count, a sequence number, a port counter, or the window of a rate limit.
-func (w *Watched) refutesCounter(of word, t evidence) bool {
+func (w *Watched) refutesCounter(of word, t codeUse) bool {
 	// An addition through a pointer that may lead to several numbers looks like any other store. So
 	// in a map that affects no packet, such stores leave the decision to the samples.
 	overwritten := t.resets && !t.counts && !Does(w.Uses, code.Inert)

@@ -177,7 +177,7 @@ func (w *Watched) numberAround(m code.Member) word {
 }
 
 // doubtTime returns what else a number may be that programs make of the clock, or compare with it.
-func (w *Watched) doubtTime(u code.Use, t evidence) Doubt {
+func (w *Watched) doubtTime(u code.Use, t codeUse) Doubt {
 	has := func(test func(code.Use) bool) bool {
 		return slices.ContainsFunc(w.Uses, func(o code.Use) bool { return o.Key == u.Key && o.At == u.At && test(o) })
 	}
@@ -208,7 +208,7 @@ func (w *Watched) rivalsOf(m code.Member) string {
 }
 
 // timeField returns the field for a moment. It is local if no Time field can describe the moment.
-func timeField(of word, u code.Use, t evidence) schema.Field {
+func timeField(of word, u code.Use, t codeUse) schema.Field {
 	units := t.clock
 	if len(units) == 0 {
 		units = t.compares

@@ -408,7 +408,7 @@ func (w *Watched) suspectsBySamples() (all []Advised) {
 
 // isPortable reports whether the code shows that a number means the same on all hosts, whatever it
 // looks like.
-func (t evidence) isPortable(of word) bool { return t.duration || of.inKey() && t.written }
+func (t codeUse) isPortable(of word) bool { return t.duration || of.inKey() && t.written }
 
 // Refutes reports whether the programs' code contradicts a field that only the sampled values
 // suggest. For example, a small number that programs increment is no interface index. A real index

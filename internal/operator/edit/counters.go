@@ -9,12 +9,13 @@ import (
 	"slices"
 
 	"github.com/mapgossip/mapgossip/internal/bpf/layout"
+	"github.com/mapgossip/mapgossip/internal/engine"
 	"github.com/mapgossip/mapgossip/internal/field/schema"
 	"github.com/mapgossip/mapgossip/internal/option/keytext"
 	"github.com/mapgossip/mapgossip/internal/reconcile"
 )
 
-// The sums of count fields are kept apart from the entries (reconcile.Counts), so a write leaves
+// The sums of count fields are kept apart from the entries (counter.Counts), so a write leaves
 // them alone unless it has Options.Counters. In an array, an element whose only nonzero bytes are
 // counters has sums but no live entry.
 
@@ -183,7 +184,7 @@ func (w *writer) zeroUnlisted(ctx context.Context) error {
 	return w.each(ctx, w.Format.Shape.MaxEntries, func(it Iteration, index int) {
 		key := binary.NativeEndian.AppendUint32(nil, uint32(index))
 		counted := slices.ContainsFunc(it.Counts.Sum(key), func(n uint64) bool { return n != 0 })
-		if counted && !w.list.has(key) && it.State.PreviewEdit(key, reconcile.Content{}) == reconcile.EffectAbsent {
+		if counted && !w.list.has(key) && it.State.PreviewEdit(key, engine.Content{}) == reconcile.EffectAbsent {
 			w.writeKey(it, key, nil)
 		}
 	})

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/mapgossip/mapgossip/internal/counter"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/option/keytext"
@@ -78,9 +79,9 @@ type Map struct {
 type Iteration struct {
 	State     *reconcile.Map
 	Kernel    hostmap.Map
-	Counts    *reconcile.Counts // Counts is nil unless the map has count fields.
-	Wall, Now int64             // Wall and Now are the current time, on the wall clock and on the boot clock.
-	CarryOut  func()            // CarryOut saves, sends and applies the writes so far.
+	Counts    *counter.Counts // Counts is nil unless the map has count fields.
+	Wall, Now int64           // Wall and Now are the current time, on the wall clock and on the boot clock.
+	CarryOut  func()          // CarryOut saves, sends and applies the writes so far.
 }
 
 // Put writes one entry. Of the options, it takes only Counters.

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/engine"
 	"github.com/mapgossip/mapgossip/internal/field/schema"
 	"github.com/mapgossip/mapgossip/internal/operator/inspect"
 	"github.com/mapgossip/mapgossip/internal/option"
@@ -101,14 +102,14 @@ func (l *list) valueAt(i int) []byte {
 	return l.values[int(l.valueOf[i]-1)*l.valueBytes:][:l.valueBytes]
 }
 
-func (l *list) content(i int) reconcile.Content { return l.contentOf(l.valueAt(i)) }
+func (l *list) content(i int) engine.Content { return l.contentOf(l.valueAt(i)) }
 
 // contentOf returns what the entry of a key holds after the write of a value from valueAt.
-func (l *list) contentOf(value []byte) reconcile.Content {
+func (l *list) contentOf(value []byte) engine.Content {
 	if value == nil || l.setsCounters && l.isDelete(value) {
-		return reconcile.Content{}
+		return engine.Content{}
 	}
-	return reconcile.Content{Present: true, Value: value}
+	return engine.Content{Present: true, Value: value}
 }
 
 // isDelete reports whether a value deletes its entry. In an array map, an all-zero value does,
@@ -124,7 +125,7 @@ func (l *list) has(key []byte) bool {
 
 // prefetch loads the store's memory for the next keys into the CPU cache. Call it with each i in turn.
 func (l *list) prefetch(state *reconcile.Map, i int) {
-	if i%reconcile.PrefetchKeys == 0 {
+	if i%engine.PrefetchKeys == 0 {
 		state.Prefetch(l.len()-i, func(j int) []byte { return l.key(i + j) })
 	}
 }

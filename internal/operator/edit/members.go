@@ -5,9 +5,9 @@ import (
 	"slices"
 
 	"github.com/mapgossip/mapgossip/internal/bpf/layout"
+	"github.com/mapgossip/mapgossip/internal/engine/policy"
 	"github.com/mapgossip/mapgossip/internal/field/schema"
 	"github.com/mapgossip/mapgossip/internal/option/keytext"
-	"github.com/mapgossip/mapgossip/internal/reconcile"
 )
 
 // A put replaces a whole value. But one that names some struct members may be meant to change just
@@ -57,7 +57,7 @@ func (l *list) sourceNamesMembers() bool {
 // valuesOf returns the values that a write of a key would replace, in shared form and the newest
 // first. The kernel map may have a change that the agent has not scanned yet.
 func (it Iteration) valuesOf(key []byte) (values [][]byte) {
-	var ours reconcile.Copy
+	var ours policy.Copy
 	slot, known := it.State.Store.Find(key)
 	if known {
 		ours = it.State.Backlog.Copy(slot)

@@ -50,7 +50,7 @@ func (l *list) noteVersion(saved savedVersion, at time.Time) error {
 // restoreKey is writeKey for an entry that keeps its version.
 func (w *writer) restoreKey(it Iteration, key, value []byte, version crdt.Version) {
 	// The version of a connection names its owner, and one from the future would block later writes.
-	if it.State.HasOwners() || version.Time.Wall > it.Wall {
+	if it.State.Options.HasOwners() || version.Time.Wall > it.Wall {
 		w.writeKey(it, key, value)
 		return
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/engine"
 	"github.com/mapgossip/mapgossip/internal/reconcile"
 )
 
@@ -155,7 +156,7 @@ func (w *writer) writeAs(it Iteration, key, value []byte, version crdt.Version) 
 	w.written = append(w.written, slot)
 }
 
-func editAs(it Iteration, key []byte, c reconcile.Content, version crdt.Version) (crdt.Slot, reconcile.Effect, error) {
+func editAs(it Iteration, key []byte, c engine.Content, version crdt.Version) (crdt.Slot, reconcile.Effect, error) {
 	if version == (crdt.Version{}) {
 		return it.State.Edit(key, c, it.Wall, it.Now)
 	}

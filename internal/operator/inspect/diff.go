@@ -9,8 +9,8 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/engine/policy"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
-	"github.com/mapgossip/mapgossip/internal/reconcile"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/status"
 )
@@ -56,7 +56,7 @@ type diff struct {
 }
 
 // differ is one difference. here or there is nil if that member has no entry.
-type differ struct{ here, there *reconcile.Copy }
+type differ struct{ here, there *policy.Copy }
 
 // bucket compares one hash bucket of the stores: first all entries of the other member, and then the
 // entries that only this member has.
@@ -123,7 +123,7 @@ func (d *diff) step(ctx context.Context, compare func(Map)) error {
 func (d *diff) theirs(m Map, chunk *gossip.BucketChunk, at int, left map[crdt.Slot]bool) {
 	for i := at; i < min(at+diffKeys, len(chunk.Entries)); i++ {
 		e := chunk.Entries[i]
-		there := reconcile.Copy{Entry: e}
+		there := policy.Copy{Entry: e}
 		there.Pending, there.Evicted = chunk.Lacks(i)
 		slot, known := m.State.Store.Find(e.Key)
 		if !known {
@@ -161,9 +161,9 @@ func (d *diff) ours(m Map, slots []crdt.Slot, bucket int) int {
 
 // add records a difference, unless neither member has an entry. A tombstone counts as no entry if either
 // member has already forgotten the deletes of that time.
-func (d *diff) add(m Map, here, there *reconcile.Copy) {
+func (d *diff) add(m Map, here, there *policy.Copy) {
 	floor := max(d.floor, m.State.Store.Progress().Floor())
-	none := func(c *reconcile.Copy) bool { return c == nil || c.Deleted && c.Version.Time.Wall <= floor }
+	none := func(c *policy.Copy) bool { return c == nil || c.Deleted && c.Version.Time.Wall <= floor }
 	if !none(here) || !none(there) {
 		d.found = append(d.found, differ{here, there})
 	}

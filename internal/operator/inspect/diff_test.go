@@ -4,17 +4,18 @@ import (
 	"testing"
 
 	"github.com/mapgossip/mapgossip/crdt"
-	"github.com/mapgossip/mapgossip/internal/reconcile"
+	"github.com/mapgossip/mapgossip/internal/engine/policy"
+	"github.com/mapgossip/mapgossip/test/maptest"
 )
 
 // A tombstone is no difference if one member has already forgotten all deletes of that time.
 func TestDiffLeavesForgottenTombstonesOut(t *testing.T) {
-	here := reconcile.Copy{Entry: crdt.Entry{Key: number(1), Deleted: true, Version: crdt.Version{Time: crdt.Timestamp{Wall: 50}, Member: "a"}}}
-	live := reconcile.Copy{Entry: crdt.Entry{Key: number(1), Value: number(2), Version: crdt.Version{Time: crdt.Timestamp{Wall: 40}, Member: "a"}}}
-	m := Map{State: &reconcile.Map{Store: crdt.NewStore(8, 8)}}
+	here := policy.Copy{Entry: crdt.Entry{Key: number(1), Deleted: true, Version: crdt.Version{Time: crdt.Timestamp{Wall: 50}, Member: "a"}}}
+	live := policy.Copy{Entry: crdt.Entry{Key: number(1), Value: number(2), Version: crdt.Version{Time: crdt.Timestamp{Wall: 40}, Member: "a"}}}
+	m := Map{State: maptest.New(policy.Options{})}
 	for _, test := range []struct {
 		floor       int64
-		here, there *reconcile.Copy
+		here, there *policy.Copy
 		told        bool
 	}{
 		{60, &here, nil, false}, {60, nil, &here, false}, {50, &here, nil, false}, {49, &here, nil, true},

@@ -8,9 +8,10 @@ import (
 	"slices"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/counter"
+	"github.com/mapgossip/mapgossip/internal/engine/policy"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/option/keytext"
-	"github.com/mapgossip/mapgossip/internal/reconcile"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/status"
 )
@@ -25,7 +26,7 @@ const (
 // chunk holds the entries that one iteration of the event loop has copied. The next iteration
 // reuses its memory.
 type chunk struct {
-	entries []reconcile.Copy
+	entries []policy.Copy
 	memory  []byte // memory backs the keys and values of entries.
 }
 
@@ -38,7 +39,7 @@ func Entries(ctx context.Context, from Source, q status.Query, fn func([]status.
 		return err
 	}
 	var entries []status.Entry
-	return l.each(ctx, func(copies []reconcile.Copy) error {
+	return l.each(ctx, func(copies []policy.Copy) error {
 		entries = slices.Grow(entries[:0], len(copies))[:len(copies)]
 		fields := l.fields.Fingerprint()
 		for i := range copies {
@@ -115,9 +116,9 @@ func (l *listing) lookUp(ctx context.Context, keys [][]byte) error {
 }
 
 // each calls visit with the matches of each chunk that has any. They are valid until visit returns.
-func (l *listing) each(ctx context.Context, visit func([]reconcile.Copy) error) error {
+func (l *listing) each(ctx context.Context, visit func([]policy.Copy) error) error {
 	var c chunk
-	var entryless reconcile.Walk
+	var entryless counter.Walk
 	for !entryless.Done {
 		if ctx.Err() != nil { // Read can succeed although ctx has ended.
 			return context.Cause(ctx)
@@ -155,7 +156,7 @@ func (l *listing) each(ctx context.Context, visit func([]reconcile.Copy) error) 
 }
 
 // matches returns the copies that match the query, in the memory of copies.
-func (l *listing) matches(copies []reconcile.Copy) []reconcile.Copy {
+func (l *listing) matches(copies []policy.Copy) []policy.Copy {
 	matches := copies[:0]
 	for i := range copies {
 		c := &copies[i]

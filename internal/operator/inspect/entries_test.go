@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/counter"
+	"github.com/mapgossip/mapgossip/internal/engine/policy"
 	"github.com/mapgossip/mapgossip/internal/reconcile"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/status"
@@ -22,14 +24,14 @@ func otherEntry(i int, wall int64) crdt.Entry {
 
 type noCounts struct{}
 
-func (noCounts) AddSum(*reconcile.Copy) {}
-func (noCounts) Entryless(w *reconcile.Walk) []reconcile.Copy {
+func (noCounts) AddSum(*policy.Copy) {}
+func (noCounts) Entryless(w *counter.Walk) []policy.Copy {
 	w.Done = true
 	return nil
 }
 
 func newMap(shape mapwatch.Shape) Map {
-	return Map{Shape: shape, Counts: noCounts{}, State: reconcile.New(shape, reconcile.Options{}, "self", crdt.NewClock(time.Hour), maphash.MakeSeed())}
+	return Map{Shape: shape, Counts: noCounts{}, State: reconcile.New(shape, policy.Options{}, "self", crdt.NewClock(time.Hour), maphash.MakeSeed())}
 }
 
 // One iteration of the event loop copies a bounded number of slots and bytes, whatever the size of
@@ -45,7 +47,7 @@ func TestCopyChunk(t *testing.T) {
 				if e.Value = make([]byte, valueBytes); i%3 == 0 {
 					e.Value, e.Deleted = nil, true
 				}
-				if _, _, err := m.State.Receive(e, "other", false, 1); err != nil {
+				if _, _, err := m.State.Receive(&e, "other", false, 1); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -110,7 +112,7 @@ func BenchmarkCopyChunk(b *testing.B) {
 	for i := range 1 << 20 {
 		e := otherEntry(i, 1)
 		e.Value = make([]byte, 64)
-		if _, _, err := m.State.Receive(e, "other", false, 1); err != nil {
+		if _, _, err := m.State.Receive(&e, "other", false, 1); err != nil {
 			b.Fatal(err)
 		}
 	}

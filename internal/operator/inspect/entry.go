@@ -9,6 +9,9 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/bpf/layout"
+	"github.com/mapgossip/mapgossip/internal/counter"
+	"github.com/mapgossip/mapgossip/internal/engine"
+	"github.com/mapgossip/mapgossip/internal/engine/policy"
 	"github.com/mapgossip/mapgossip/internal/field/schema"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/option/keytext"
@@ -40,10 +43,10 @@ type Map struct {
 // Counts are the sums of a map's count fields, which are stored apart from its entries.
 type Counts interface {
 	// AddSum writes the sums into the count fields of a copy's value, which must not share memory with the store.
-	AddSum(to *reconcile.Copy)
+	AddSum(to *policy.Copy)
 	// Entryless returns a synthetic entry for each array element that has counts but no entry in the store.
 	// It takes one step of w.
-	Entryless(w *reconcile.Walk) []reconcile.Copy
+	Entryless(w *counter.Walk) []policy.Copy
 }
 
 // printer formats the entries of one map for output. Formatting is slower than copying, so a printer
@@ -104,7 +107,7 @@ func KeyText(kernel hostmap.Map, declared keytext.Declaration, key []byte) strin
 	return cmp.Or(e.KeyAs, e.KeyText, e.Key)
 }
 
-func (p *printer) entry(c reconcile.Copy) status.Entry {
+func (p *printer) entry(c policy.Copy) status.Entry {
 	e := p.absent(c.Key)
 	e.Deleted = c.Deleted
 	setVersion(&e, c.Version)
@@ -138,7 +141,7 @@ func agesOf(of *schema.Part, value []byte, now time.Time) (ages []layout.Replace
 	return ages
 }
 
-func (p *printer) kernelValue(found reconcile.Content) *status.KernelValue {
+func (p *printer) kernelValue(found engine.Content) *status.KernelValue {
 	if !found.Present {
 		return &status.KernelValue{}
 	}
@@ -159,7 +162,7 @@ func (p *printer) copy(key []byte, h gossip.Copy) *status.Entry {
 	}
 	e := p.absent(key)
 	if h.Known {
-		e = p.entry(reconcile.Copy{Entry: h.Entry, Pending: h.Pending, Evicted: h.Evicted})
+		e = p.entry(policy.Copy{Entry: h.Entry, Pending: h.Pending, Evicted: h.Evicted})
 		var element []byte
 		if h.Kernel.Present {
 			element = h.Kernel.Value
@@ -167,7 +170,7 @@ func (p *printer) copy(key []byte, h gossip.Copy) *status.Entry {
 		p.addDetails(&e, h.Entry.Value, element)
 	}
 	if h.Kernel.Read {
-		e.Kernel = p.kernelValue(reconcile.Content{Present: h.Kernel.Present, Value: h.Kernel.Value})
+		e.Kernel = p.kernelValue(engine.Content{Present: h.Kernel.Present, Value: h.Kernel.Value})
 		switch {
 		case !h.Known:
 		case !e.Deleted && h.Kernel.Present:

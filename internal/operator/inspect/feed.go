@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/engine/policy"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/option/keytext"
 	"github.com/mapgossip/mapgossip/internal/reconcile"
@@ -17,7 +18,7 @@ import (
 // A Notice carries a change from the event loop to the followers, once the store has accepted it.
 // All followers share its key and value.
 type Notice struct {
-	reconcile.Copy
+	policy.Copy
 	Slot     crdt.Slot
 	From     string      // From is the member that sent the change. It is empty for a local change.
 	Kernel   hostmap.Map // Kernel is the kernel map at the time of the change.

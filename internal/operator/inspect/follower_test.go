@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
-	"github.com/mapgossip/mapgossip/internal/reconcile"
+	"github.com/mapgossip/mapgossip/internal/engine/policy"
 )
 
 func numbered(i, valueBytes int) Notice {
-	return Notice{Copy: reconcile.Copy{Entry: crdt.Entry{Key: number(i), Value: make([]byte, valueBytes)}}}
+	return Notice{Copy: policy.Copy{Entry: crdt.Entry{Key: number(i), Value: make([]byte, valueBytes)}}}
 }
 
 // A follower's queue is bounded in changes and in bytes. It drops the oldest changes, and reports
@@ -77,7 +77,7 @@ func TestFollowerHugeChange(t *testing.T) {
 }
 
 func TestNoLagWithoutTime(t *testing.T) {
-	lag := (&printer{}).change(Notice{Copy: reconcile.Copy{Entry: otherEntry(1, 0)}, Merged: time.Now().UnixNano()}, 0).LagMS
+	lag := (&printer{}).change(Notice{Copy: policy.Copy{Entry: otherEntry(1, 0)}, Merged: time.Now().UnixNano()}, 0).LagMS
 	if lag != 0 {
 		t.Errorf("an entry of no known time is %f ms late", lag)
 	}

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/engine/policy"
 	"github.com/mapgossip/mapgossip/internal/history"
-	"github.com/mapgossip/mapgossip/internal/reconcile"
 	"github.com/mapgossip/mapgossip/node/status"
 )
 
@@ -59,7 +59,7 @@ func (l Lookup) History(ctx context.Context, files *history.Files) (status.Histo
 		shown := p.absent(l.Key)
 		setVersion(&shown, e.Version)
 		if !lacksValue(e) {
-			shown = p.entry(reconcile.Copy{Entry: e})
+			shown = p.entry(policy.Copy{Entry: e})
 		}
 		h.Entries = append(h.Entries, shown)
 	}

@@ -9,8 +9,8 @@ import (
 	"slices"
 
 	"github.com/mapgossip/mapgossip/internal/bpf/layout"
+	"github.com/mapgossip/mapgossip/internal/engine/policy"
 	"github.com/mapgossip/mapgossip/internal/option/keytext"
-	"github.com/mapgossip/mapgossip/internal/reconcile"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/status"
 )
@@ -25,7 +25,7 @@ func Search(ctx context.Context, from Source, q status.Query) (status.Page, erro
 	}
 	q.Limit = max(1, min(q.Limit, chunkBytes/(l.shared.KeyBytes+l.shared.ValueBytes)))
 	s := selection{query: q, compare: keyOrder(l.host, l.declared, l.key)}
-	err = l.each(ctx, func(matches []reconcile.Copy) error {
+	err = l.each(ctx, func(matches []policy.Copy) error {
 		for i := range matches {
 			s.add(&matches[i])
 		}
@@ -62,9 +62,9 @@ type selection struct {
 	compare func(a, b []byte) int
 
 	matches int
-	behind  int              // behind counts the matches on the other side of the cursor, which belong to pages already seen.
-	nearest []reconcile.Copy // nearest has copies of the page's candidates, fewer than twice Query.Limit.
-	bound   []byte           // Keys beyond bound cannot be on the page. It is nil until a page is full.
+	behind  int           // behind counts the matches on the other side of the cursor, which belong to pages already seen.
+	nearest []policy.Copy // nearest has copies of the page's candidates, fewer than twice Query.Limit.
+	bound   []byte        // Keys beyond bound cannot be on the page. It is nil until a page is full.
 }
 
 // toward compares two keys in the direction of the query.
@@ -75,7 +75,7 @@ func (s *selection) toward(a, b []byte) int {
 	return s.compare(a, b)
 }
 
-func (s *selection) add(c *reconcile.Copy) {
+func (s *selection) add(c *policy.Copy) {
 	s.matches++
 	switch {
 	case len(s.query.Cursor) > 0 && s.toward(c.Key, s.query.Cursor) <= 0:
@@ -92,7 +92,7 @@ func (s *selection) add(c *reconcile.Copy) {
 
 // trim sorts the nearest matches, and drops those that do not fit on the page.
 func (s *selection) trim() {
-	slices.SortFunc(s.nearest, func(a, b reconcile.Copy) int { return s.toward(a.Key, b.Key) })
+	slices.SortFunc(s.nearest, func(a, b policy.Copy) int { return s.toward(a.Key, b.Key) })
 	if limit := s.query.Limit; len(s.nearest) >= limit {
 		s.nearest, s.bound = s.nearest[:limit], s.nearest[limit-1].Key
 	}

@@ -40,7 +40,7 @@ func shuffledSource(t testing.TB, size int) *countedSource {
 		if i%10 == 0 {
 			e.Value, e.Deleted = nil, true
 		}
-		if _, _, err := s.m.State.Receive(e, "other", false, 1); err != nil {
+		if _, _, err := s.m.State.Receive(&e, "other", false, 1); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/bpf/layout"
+	"github.com/mapgossip/mapgossip/internal/engine/policy"
 	"github.com/mapgossip/mapgossip/internal/field/schema"
-	"github.com/mapgossip/mapgossip/internal/reconcile"
 	"github.com/mapgossip/mapgossip/node/status"
 )
 
@@ -20,7 +20,7 @@ import (
 const hiddenByte = "--"
 
 // listed formats an entry of this member for a listing. It reads the kernel map if the entry has local fields.
-func (p *printer) listed(c reconcile.Copy) status.Entry {
+func (p *printer) listed(c policy.Copy) status.Entry {
 	e := p.entry(c)
 	var element []byte
 	if !c.Deleted && p.hasLocal() {
@@ -51,7 +51,7 @@ func (p *printer) addDetails(e *status.Entry, value, element []byte) {
 }
 
 // passing formats an entry without reading the kernel map, for a change or a difference.
-func (p *printer) passing(c reconcile.Copy) status.Entry {
+func (p *printer) passing(c policy.Copy) status.Entry {
 	e := p.entry(c)
 	if !c.Deleted {
 		e.ValueShown = p.valueShown(c.Value, nil, nil)

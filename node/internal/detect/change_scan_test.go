@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/engine/policy"
 	"github.com/mapgossip/mapgossip/internal/reconcile"
 	"github.com/mapgossip/mapgossip/internal/sched/loop"
 	"github.com/mapgossip/mapgossip/mapwatch"
@@ -27,7 +28,7 @@ func TestScanOfDroppedMap(t *testing.T) {
 	t.Cleanup(events.Wait)
 
 	sc := NewScanner(feature.Host{Loop: events, Now: func() int64 { return 1 }, Confine: func(...*feature.Map) {}}, new(feature.Hooks), Config{})
-	state := reconcile.New(mapwatch.Shape{KeyBytes: 8, ValueBytes: 8}, reconcile.Options{}, "self", crdt.NewClock(time.Hour), maphash.MakeSeed())
+	state := reconcile.New(mapwatch.Shape{KeyBytes: 8, ValueBytes: 8}, policy.Options{}, "self", crdt.NewClock(time.Hour), maphash.MakeSeed())
 	m := sc.Add(&feature.Map{State: state, Stage: feature.Leaving})
 	sc.Remove(m)
 	if err := sc.scanChanges(t.Context(), m, reconcile.ChangeScan{}, nil); !errors.Is(err, feature.ErrReplaced) {

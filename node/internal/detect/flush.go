@@ -68,6 +68,6 @@ func (sc *Scanner) awaitRecords(ctx context.Context, done func() bool) error {
 // yet, because the changed key is unsettled: it still waits for the lookup that shows its value.
 func (sc *Scanner) unsettled(selected func(*feature.Map) bool) bool {
 	return slices.ContainsFunc(sc.maps, func(m *Map) bool {
-		return m.Kernel != nil && selected(m.Map) && m.State.Unsettled.HidesChanges()
+		return m.Kernel != nil && selected(m.Map) && m.State.Conns.LastLookups.HidesChanges()
 	})
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/engine/policy"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/reconcile"
 	"github.com/mapgossip/mapgossip/mapwatch"
@@ -23,7 +24,7 @@ func (singleMap) Fields() *hostmap.Translated { return nil }
 // addMap adds a live map with so many entries, whose regular scans are 30 s apart.
 func addMap(t *testing.T, entries int) (*Scanner, *Map) {
 	sc := NewScanner(feature.Host{}, new(feature.Hooks), Config{})
-	state := reconcile.New(mapwatch.Shape{KeyBytes: 8, ValueBytes: 8}, reconcile.Options{}, "self", crdt.NewClock(time.Hour), maphash.MakeSeed())
+	state := reconcile.New(mapwatch.Shape{KeyBytes: 8, ValueBytes: 8}, policy.Options{}, "self", crdt.NewClock(time.Hour), maphash.MakeSeed())
 	for i := range uint64(entries) {
 		key := binary.NativeEndian.AppendUint64(nil, i)
 		if _, _, err := state.Store.Merge(crdt.Entry{Key: key, Value: key, Version: crdt.Version{Time: crdt.Timestamp{Wall: 1}, Member: "self"}}); err != nil {
@@ -50,7 +51,7 @@ func TestExtraScanBesideAnotherScan(t *testing.T) {
 		"change scan":     {largeEntries, func(m *Map) { m.running = exclusiveScan }, false},
 		"extra scan":      {largeEntries, func(m *Map) { m.runningExtra = true }, false},
 		"lost records":    {largeEntries, func(m *Map) { m.recovering = true }, false},
-		"ignored deletes": {largeEntries, func(m *Map) { m.State.Capacity.Private = func() int { return 0 } }, false},
+		"ignored deletes": {largeEntries, func(m *Map) { m.State.SetFields(policy.Fields{Private: func() int { return 0 }}) }, false},
 	} {
 		_, m := addMap(t, c.entries)
 		m.running = restingScan
@@ -71,7 +72,7 @@ func TestSafetyNet(t *testing.T) {
 		"large map":    {func(m *Map) { m.fullWork.Add(time.Second) }, 200 * time.Second},
 		"expire":       {func(m *Map) { m.Expire = 40 * time.Second }, 10 * time.Second},
 		"lost records": {func(m *Map) { m.recovering = true }, time.Second},
-		"only":         {func(m *Map) { m.State.Capacity.Private = func() int { return 0 } }, time.Second},
+		"only":         {func(m *Map) { m.State.SetFields(policy.Fields{Private: func() int { return 0 }}) }, time.Second},
 	} {
 		sc, m := addMap(t, 0)
 		m.Scans.Interval = time.Second

@@ -49,7 +49,7 @@ type Map struct {
 //	any                     the configuration no longer has the map               Leaving
 //
 // Each map that is there at the start skips Importing, and is Live before the member joins the cluster.
-// reconcile.Opening decides whether the store or a new kernel map wins.
+// restore.Opening decides whether the store or a new kernel map wins.
 type Stage uint8
 
 // These are the stages of a Map.

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
+	"github.com/mapgossip/mapgossip/internal/engine/policy"
 	"github.com/mapgossip/mapgossip/internal/option"
-	"github.com/mapgossip/mapgossip/internal/reconcile"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
@@ -17,7 +17,7 @@ import (
 // whose packets leave no trace that the agent can see. The configuration alone does not tell the
 // two apart: a program may show activity by rewriting its elements, or may never update a declared
 // time field. So the agent accepts the configuration, observes the maps, and suspends expiry where
-// the elements seem to be such connections, see reconcile.Activity.
+// the elements seem to be such connections, see conn.Activity.
 //
 // HAZARD: if packets change no table of a NAT, and neither types nor options suggest connections,
 // its tables look like blocklists. Expire then deletes live connections once they are old enough.
@@ -40,7 +40,7 @@ func (a *activity) Subscribe(on *feature.Hooks) {
 }
 
 // rules returns the options of a map in the form that reconcile.Map takes.
-func (a *activity) rules(c *option.Parsed) reconcile.Options {
+func (a *activity) rules(c *option.Parsed) policy.Options {
 	o := a.host.Targets().Rules(c, a.scanInterval, a.hasTimer)
 	o.HasTimer = a.hasTimer(c.Name)
 	o.Static = !c.HasVolatileField()

@@ -5,7 +5,8 @@ import (
 	"slices"
 
 	"github.com/mapgossip/mapgossip/crdt"
-	"github.com/mapgossip/mapgossip/internal/reconcile"
+	"github.com/mapgossip/mapgossip/internal/conn"
+	"github.com/mapgossip/mapgossip/internal/engine"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
@@ -17,18 +18,18 @@ const (
 // deadlines is the feature that keeps the agent from restoring connections that have expired. Some
 // programs store a deadline in each connection, and run a collector that deletes the connection
 // after it. A dependent has no deadline and does not name its parents, so a sweep reads all parents
-// to find out whether a live one needs it. The rules are in internal/reconcile/conn_deadlines.go.
+// to find out whether a live one needs it. The rules are in internal/conn/deadlines.go.
 type deadlines struct {
 	host feature.Host
 
-	restorer  reconcile.Restorer
+	restorer  conn.Restorer
 	sweeping  bool
 	nextSweep int64 // No sweep begins before this boot time.
 }
 
 func (f *deadlines) Subscribe(on *feature.Hooks) {
 	f.restorer.Lookup = f.lookUp
-	on.Flushed.Add(func(m *feature.Map) { f.restorer.Take(m.State) })
+	on.Flushed.Add(func(m *feature.Map) { f.restorer.Take(m.State.Conns) })
 	on.Finished.Add(f.restore)
 	on.Maintain.Add(f.startSweep)
 	on.Scanning.Add(func(m *feature.Map) feature.ScanHooks {
@@ -40,19 +41,19 @@ func (f *deadlines) Subscribe(on *feature.Hooks) {
 	})
 }
 
-// lookUp reads a key from the kernel map that belongs to state, for the Restorer. The result may
+// lookUp reads a key from the kernel map that belongs to conns, for the Restorer. The result may
 // say that the key is absent. lookUp returns false if the map cannot be read, or the key has
 // several values, such as one for each CPU.
-func (f *deadlines) lookUp(state *reconcile.Map, key []byte) (reconcile.Content, bool) {
+func (f *deadlines) lookUp(conns *conn.Conns, key []byte) (engine.Content, bool) {
 	f.host.Loop.Step()
 	for _, m := range f.host.Maps() {
-		if m.State == state && m.Kernel != nil {
+		if m.State.Conns == conns && m.Kernel != nil {
 			if found, err := m.Kernel.Contents(key); err == nil && len(found) == 1 {
 				return found[0], true
 			}
 		}
 	}
-	return reconcile.Content{}, false
+	return engine.Content{}, false
 }
 
 // restore lets the Restorer decide which removed elements to write back, and reports whether that
@@ -84,7 +85,7 @@ func (f *deadlines) sweepBeforeRefill(scanned *feature.Map) {
 	for _, m := range maps {
 		for slot := crdt.Slot(0); slot < m.State.Store.Slots(); slot += sweepSlots {
 			f.host.Loop.Step()
-			f.restorer.Sweep(m.State, slot, slot+sweepSlots, f.host.Wall(now), now)
+			f.restorer.Sweep(m.State.Conns, slot, slot+sweepSlots, f.host.Wall(now), now)
 		}
 	}
 	for _, m := range maps {
@@ -123,9 +124,9 @@ func (f *deadlines) sweep(ctx context.Context) error {
 		for slot, more := crdt.Slot(0), true; more; slot += sweepSlots {
 			if err := f.host.Loop.Call(ctx, func() {
 				now := f.host.Now()
-				more = m.Kernel != nil && m.State.Conns.Deadlines.Of != nil && slot < m.State.Store.Slots()
+				more = m.Kernel != nil && m.State.Values.Deadline != nil && slot < m.State.Store.Slots()
 				if more {
-					f.restorer.Sweep(m.State, slot, slot+sweepSlots, f.host.Wall(now), now)
+					f.restorer.Sweep(m.State.Conns, slot, slot+sweepSlots, f.host.Wall(now), now)
 				}
 				busy += f.host.Now() - now
 			}); err != nil {

@@ -17,7 +17,7 @@
 //
 // Further packets. Packets change only the session, for example its time of the last packet. The
 // agent on A sees that activity in a scan, and refreshes the entry with a new version now and then
-// (reconcile.Conns.Age). Nothing shows that the reverse mapping is in use. So a line of the option
+// (conn.Conns.Age). Nothing shows that the reverse mapping is in use. So a line of the option
 // keeps links the two maps: the session is the parent, and the reverse mapping is its dependent. A
 // dependent has its parent's owner, and lives while any parent does (links.go). If the option
 // "only" excludes a dependent, it is still replicated while a replicated parent refers to it

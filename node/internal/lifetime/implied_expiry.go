@@ -16,7 +16,7 @@ const markSlots = 4096
 // program will delete, for example because its owner is absent. The option idle-timeout implies
 // such deletes. Several connections can share a dependent, so a mark phase, as in a garbage
 // collector, first marks the dependents that other parents still need. The rules are in
-// internal/reconcile/conn_implied_expiry.go.
+// internal/conn/implied_expiry.go.
 type impliedExpiry struct {
 	host  feature.Host
 	links *linkFollower

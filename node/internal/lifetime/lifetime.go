@@ -5,8 +5,9 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/conn"
+	"github.com/mapgossip/mapgossip/internal/engine/policy"
 	"github.com/mapgossip/mapgossip/internal/option"
-	"github.com/mapgossip/mapgossip/internal/reconcile"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
@@ -76,7 +77,7 @@ func New(host feature.Host, c Config) *Lifetime {
 
 // Rules returns the options of a map in the form that reconcile.Map takes. They also depend on the
 // other maps, and on whether the values have a bpf_timer.
-func (l *Lifetime) Rules(c *option.Parsed) reconcile.Options { return l.activity.rules(c) }
+func (l *Lifetime) Rules(c *option.Parsed) policy.Options { return l.activity.rules(c) }
 
 // ExpireProblem says why a map keeps entries that are old enough to expire, or returns "".
 func (l *Lifetime) ExpireProblem(m *feature.Map) string { return l.activity.expireProblem(m) }
@@ -95,7 +96,7 @@ func (l *Lifetime) Links(m *feature.Map) []Link { return l.links.linksOf(m) }
 func (l *Lifetime) Misled(name string) bool { return l.links.isMisled(name) }
 
 // Dependents returns the function by which package reconcile follows the links of a map.
-func (l *Lifetime) Dependents(m *feature.Map) reconcile.Links { return l.links.dependentsOf(m) }
+func (l *Lifetime) Dependents(m *feature.Map) conn.Links { return l.links.dependentsOf(m) }
 
 // SweepDeadlines finds out which entries belong only to expired connections. It blocks, and must
 // not run on the event loop.

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/conn"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/hostmap/scan"
 	"github.com/mapgossip/mapgossip/internal/option"
@@ -15,7 +16,7 @@ import (
 
 // A NAT has two or three tables, and the packets of a connection change at most one of them. With
 // MapOptions.Keeps, a parent that a program writes or uses on any host keeps its dependents alive,
-// see reconcile.Conns.Keep.
+// see conn.Conns.Keep.
 
 // linkFollower is the feature that follows links between maps. It notes each parent that got a new
 // version, and follows the parent's links at the end of the iteration. So maps without links cost
@@ -139,11 +140,11 @@ func (k *linkFollower) dependents(m *feature.Map, e crdt.Entry) iter.Seq2[*featu
 	}
 }
 
-// dependentsOf wraps linkFollower.dependents for m as a reconcile.Links.
-func (k *linkFollower) dependentsOf(m *feature.Map) reconcile.Links {
-	return func(e crdt.Entry) iter.Seq2[*reconcile.Map, []byte] {
-		return func(yield func(*reconcile.Map, []byte) bool) {
-			k.dependents(m, e)(func(to *feature.Map, key []byte) bool { return yield(to.State, key) })
+// dependentsOf wraps linkFollower.dependents for m as a conn.Links.
+func (k *linkFollower) dependentsOf(m *feature.Map) conn.Links {
+	return func(e crdt.Entry) iter.Seq2[*conn.Conns, []byte] {
+		return func(yield func(*conn.Conns, []byte) bool) {
+			k.dependents(m, e)(func(to *feature.Map, key []byte) bool { return yield(to.State.Conns, key) })
 		}
 	}
 }
@@ -296,7 +297,7 @@ func (k *linkFollower) advanceWatermark(now int64) {
 	for _, linked := range k.maps {
 		switch m, isParent := linked.view, len(linked.view.Links) > 0; {
 		case m.Kernel == nil:
-		case isParent && m.State.Unsettled.Reviving():
+		case isParent && m.State.Conns.LastLookups.Reviving():
 			return
 		case !isParent && m.Refresh == 0 && !k.host.Targets().HasBeside(&m.Parsed):
 		case m.Scans.ReadFrom == 0: // The map's first scan is not over.

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
-	"github.com/mapgossip/mapgossip/internal/reconcile"
+	"github.com/mapgossip/mapgossip/internal/conn"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
@@ -20,7 +20,7 @@ const (
 
 // preexisting is the feature for elements that were in the kernel maps before the agents ran. If
 // hosts have different ones for a key, it scans the map to see which host has traffic, and lets
-// reconcile.Preexisting pick the winner. It also logs overrides: the agent's changes to what
+// conn.Preexisting pick the winner. It also logs overrides: the agent's changes to what
 // loaders and programs had written.
 type preexisting struct {
 	host       feature.Host
@@ -36,9 +36,9 @@ type preexistingMap struct {
 	resolved int64 // The method resolve last acted on the scan that began at this time.
 	withheld bool  // The log has said that seemingly stale connections are kept out of the kernel map.
 
-	counted       reconcile.Overrides // These overrides are not logged yet.
-	began, latest int64               // The first and the latest unlogged override were counted at these times.
-	sharedAt      int64               // sharedAt is when the count in the field "shared" was last logged, or 0 for never.
+	counted       conn.Overrides // These overrides are not logged yet.
+	began, latest int64          // The first and the latest unlogged override were counted at these times.
+	sharedAt      int64          // sharedAt is when the count in the field "shared" was last logged, or 0 for never.
 	// shared counts the elements, not logged yet, that a program deleted here and the agent added
 	// again because they pre-existed on another host, too.
 	shared int
@@ -75,20 +75,20 @@ func (f *preexisting) resolve(m *feature.Map) {
 	state.resolved = m.Scans.ReadFrom
 	f.host.Widen()
 	busy := false
-	evidence := reconcile.Evidence{}
-	anywhere := reconcile.Writers{}
+	observations := conn.Observations{}
+	anywhere := conn.Writers{}
 	for other := range f.maps {
-		evidence.Add(other.State, other.Scans.ReadFrom, f.host.Now())
+		observations.Add(other.State.Conns, other.Scans.ReadFrom, f.host.Now())
 	}
 	// Skip Writers.Add below unless a decision depends on it, because it reads a whole store.
-	matters := m.State.Conns.Preexisting.Disputes() > 0 || evidence.Withholds()
+	matters := m.State.Conns.Preexisting.Disputes() > 0 || observations.Withholds()
 	for other := range f.maps {
 		busy = busy || other.State.Conns.Preexisting.Changing()
 		if matters && f.sharedByAll(m, other) {
 			anywhere.Add(other.State.Store)
 		}
 	}
-	evidence.Decide(anywhere, f.host.Now())
+	observations.Decide(anywhere, f.host.Now())
 	if held := m.State.Conns.Stale.Withheld(); held > 0 && !state.withheld {
 		state.withheld = true
 		f.host.Log.Info("keeping connections out of the map that may have ended, because their host shows no traffic; a new connection on that host settles it",
@@ -128,7 +128,7 @@ func (f *preexisting) report(m *feature.Map, now int64) {
 		return
 	}
 	if o != state.counted {
-		if state.counted == (reconcile.Overrides{}) {
+		if state.counted == (conn.Overrides{}) {
 			state.began = now
 		}
 		state.counted = o
@@ -136,11 +136,11 @@ func (f *preexisting) report(m *feature.Map, now int64) {
 	}
 	paused := now-state.latest >= overrideQuiet && m.Stage == feature.Live
 	over := paused && m.State.Conns.Preexisting.Watching() == 0 && f.host.Filled(m.Name)
-	if o != (reconcile.Overrides{}) && (over || now-state.began >= overrideEvery) {
-		reported := m.State.FirstRead.TakeReported()
+	if o != (conn.Overrides{}) && (over || now-state.began >= overrideEvery) {
+		reported := m.State.Start.FirstRead.TakeReported()
 		f.logPreexisting(m, o, reported)
 		f.logReplaced(m, o.Replaced, reported)
-		state.counted = reconcile.Overrides{}
+		state.counted = conn.Overrides{}
 		state.shared += o.Shared
 		m.State.Conns.Overrides.Reported()
 	}
@@ -156,7 +156,7 @@ func (f *preexisting) report(m *feature.Map, now int64) {
 
 // logPreexisting logs the changes to pre-existing elements, unless the report of the first read has
 // counted them all. reported is that report's count.
-func (f *preexisting) logPreexisting(m *feature.Map, o reconcile.Overrides, reported int) {
+func (f *preexisting) logPreexisting(m *feature.Map, o conn.Overrides, reported int) {
 	changed := o.Preexisting.Overwritten + o.Preexisting.Deleted
 	if changed == 0 {
 		if o.Preexisting.Added > 0 {
@@ -177,7 +177,7 @@ func (f *preexisting) logPreexisting(m *feature.Map, o reconcile.Overrides, repo
 
 // logReplaced warns that the agent has changed the contents of a map that a loader has replaced.
 // Filling a map after a reboot causes no warning.
-func (f *preexisting) logReplaced(m *feature.Map, o reconcile.Override, reported int) {
+func (f *preexisting) logReplaced(m *feature.Map, o conn.Override, reported int) {
 	unreported := o.Overwritten+o.Deleted > reported
 	restored := o.Added > 0 && !f.refills(m)
 	if !(unreported || restored) || f.wasStandby(m) {

@@ -13,7 +13,7 @@ import (
 // parent, and must then restore the dependent. So after such a delete, this feature brings the next
 // scan of the parents' maps forward. A map remembers the deleted dependent until the agent has seen
 // all parents that were inserted before the delete. The rules are in
-// internal/reconcile/conn_deleted_dependents.go.
+// internal/conn/deleted_dependents.go.
 type sharedDependents struct {
 	host      feature.Host
 	watermark func(*feature.Map) int64 // watermark returns the boot time before which the agent has seen all inserts into a map.

@@ -1,0 +1,12 @@
+package counter
+
+import (
+	"testing"
+
+	"github.com/mapgossip/mapgossip/test/seed"
+)
+
+func TestMain(m *testing.M) {
+	seed.Rapid()
+	m.Run()
+}
