@@ -117,6 +117,30 @@ func TestPlannedMove(t *testing.T) {
 	})
 }
 
+// TestLastChangesAfterTakeover moves the traffic before the old host has noticed it. That host's last
+// changes must not replace what packets have done on the new host since.
+func TestLastChangesAfterTakeover(t *testing.T) {
+	t.Parallel()
+	eachCapture(t, func(t *testing.T, mode func(*node.Config)) {
+		p := nodetest.NewPair(t, mode)
+		p.A.GiveRole(t, node.RoleActive)
+		p.A.Write(t, 1, 1)
+		p.WaitInSync(t)
+		packet := func(h *nodetest.Host, state int) {
+			if err := h.Map.Poke(nodetest.Number(1), nodetest.Number(state)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		packet(p.A, 2)
+		p.B.GiveRole(t, node.RoleActive)
+		nodetest.Pass(10 * time.Millisecond)
+		packet(p.B, 3)
+		p.A.GiveRole(t, node.RoleStandby)
+		p.WaitInSync(t)
+		p.B.WantContent(t, map[int]int{1: 3})
+	})
+}
+
 // TestStandbyCollector checks that a takeover restores the flows that the standby's collector removed just before. The records of
 // these deletes arrive after the takeover, or never.
 func TestStandbyCollector(t *testing.T) {

@@ -60,6 +60,7 @@ func (m *Map) queueReceived(c *Change) {
 	}
 	m.Write(c.Slot)
 	if c.Late && m.mayHideWrite(c.Slot) {
+		m.backlog.late.Add(c.Slot)
 		m.Check(c.Slot)
 	}
 	m.Unsettled.Again(c.Key, c.Now) // The write outdates an earlier lookup.
@@ -102,7 +103,7 @@ func (m *Map) mayHideWrite(slot crdt.Slot) bool {
 // yieldsToWrite takes what Confirm has got. If a late entry is about to replace a program's write, it
 // cancels the entry's write, makes the key unsettled, and returns true.
 func (m *Map) yieldsToWrite(slot crdt.Slot, e *crdt.Entry, kernel []Content, now int64) bool {
-	if e.Version.Time.Wall >= m.lastRead || !m.mayHideWrite(slot) {
+	if !m.mayHideWrite(slot) {
 		return false
 	}
 	spot := crdt.Spot{Slot: slot, Known: true}

@@ -169,8 +169,9 @@ func (m *Map) Evict(slot crdt.Slot) {
 // settled without waiting for the watermark. A record that is still to come unsettles it again.
 func (m *Map) Confirm(slot crdt.Slot, kernel []Content, now int64) {
 	e, known := m.Store.At(slot)
-	mustBeAbsent := m.backlog.takeInsert(slot)
-	if !known || m.yieldsToWrite(slot, &e, kernel, now) || len(kernel) > 1 {
+	mustBeAbsent := m.backlog.inserts.Take(slot)
+	isLate := m.backlog.late.Take(slot)
+	if !known || (isLate && m.yieldsToWrite(slot, &e, kernel, now)) || len(kernel) > 1 {
 		return
 	}
 	u := m.Unsettled.Find(e.Key)

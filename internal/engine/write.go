@@ -42,6 +42,7 @@ type backlog struct {
 	writes   crdt.Queue
 	retries  crdt.Queue  // These keys are looked up before their entries are queued again.
 	inserts  slots.Set   // See CheckInsert.
+	late     slots.Set   // These writes wait for a lookup, see Change.Late.
 	resaves  []crdt.Slot // See Resave.
 	writing  []crdt.Slot // writing has the slots of Ready.Write.
 	refusal  error       // The kernel has last refused a write with this error.
@@ -73,12 +74,6 @@ func (m *Map) Check(slot crdt.Slot) { m.out.Lookup = append(m.out.Lookup, slot) 
 func (m *Map) CheckInsert(slot crdt.Slot) {
 	m.backlog.inserts.Add(slot)
 	m.Check(slot)
-}
-
-func (b *backlog) takeInsert(slot crdt.Slot) (was bool) {
-	was = b.inserts.Has(slot)
-	b.inserts.Remove(slot)
-	return was
 }
 
 // Queued returns about how many writes are queued.

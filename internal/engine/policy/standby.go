@@ -41,7 +41,8 @@ type Standby struct {
 
 	TookOver    int64 // This host last became the only active one at this boot time, or 0.
 	HadActive   bool  // Some host of the pair has been active, or another host has written the map.
-	OtherActive bool  // See SetOtherActive.
+	seesActive  bool  // See SetOtherActive.
+	OtherActive bool  // Another member is active, and this one is Idle.
 	Relieved    bool  // In this run, this host has given up the active role, or has seen another host in it.
 
 	// filledAt is the boot time at which a takeover finished writing the waiting entries. Until a scan that began later is over,
@@ -52,32 +53,36 @@ type Standby struct {
 
 func (s *Standby) policy() engine.Policy {
 	return engine.Policy{
-		Judge: s.judge,
-		Admit: func(c *engine.Change) bool {
-			c.Late = c.Late && s.TrustsRemovals()
-			return true
-		},
+		Judge:    s.judge,
+		Admit:    s.admit,
 		Queue:    func(slot crdt.Slot) bool { return !s.Outgoing() || !s.m.SkipDelete(slot) },
 		Hold:     func(slot crdt.Slot, _ *mapwatch.Op) bool { return s.m.Backlog.HoldsBack(slot) },
 		Observer: engine.Observer{Decided: s.decided},
 	}
 }
 
+// admit decides whether a lookup precedes an entry's write. A host that has lost the traffic dates its last changes by the scan
+// that finds them, so they seem recent. But what packets have done here since the takeover is newer.
+func (s *Standby) admit(c *engine.Change) bool {
+	isLastChange := s.seesActive && s.Alone() && !c.Deleted && c.Base == 0
+	c.Late = isLastChange || (c.Late && s.TrustsRemovals()) // Otherwise the entry wins over what programs did on standby.
+	return true
+}
+
 func (s *Standby) judge(seen *engine.Sighting) {
 	switch {
 	case seen.Source == engine.FromRecord && s.outlives(seen):
 		seen.Holds, seen.Action = engine.HoldsChange, engine.HoldBack
-	case seen.Source == engine.FromCheck && !s.TrustsRemovals(): // The entry wins over what programs did on standby.
+	case seen.Source == engine.FromCheck && !seen.Present && !s.TrustsRemovals():
 		seen.Holds = engine.HoldsKnown
 	case seen.Source == engine.FromLookup && !seen.Entry.Deleted && seen.Holds != engine.HoldsUnknown:
 		s.explain(seen)
 	}
 }
 
-// decided notes that a read on standby has missed an element, or has found one that no entry has replaced yet.
+// decided notes that a scan on standby has missed an element, or has found one that no entry has replaced yet.
 func (s *Standby) decided(seen *engine.Sighting) {
-	isRead := seen.Source == engine.FromScan || seen.Source == engine.FromCheck
-	if isRead && !s.TrustsRemovals() && (!seen.Present || (seen.Known && s.m.Keys.Waits(seen.Slot))) {
+	if seen.Source == engine.FromScan && !s.TrustsRemovals() && (!seen.Present || (seen.Known && s.m.Keys.Waits(seen.Slot))) {
 		seen.Unsettled.Removed.HeldBack = true
 	}
 }
@@ -147,9 +152,9 @@ func (s *Standby) ClaimOwn() { s.from = crdt.Timestamp{} }
 
 // SetOtherActive says whether another member is active now.
 func (s *Standby) SetOtherActive(is bool) {
-	s.OtherActive = is
+	s.seesActive, s.OtherActive = is, is && s.Idle()
 	s.HadActive = s.HadActive || is || !s.Idle()
-	s.Relieved = s.Relieved || is
+	s.Relieved = s.Relieved || s.OtherActive
 }
 
 // On reports whether the map is on standby.

@@ -26,6 +26,13 @@ func (s Set) Remove(slot crdt.Slot) {
 	}
 }
 
+// Take removes a slot, and reports whether it was there.
+func (s Set) Take(slot crdt.Slot) (was bool) {
+	was = s.Has(slot)
+	s.Remove(slot)
+	return was
+}
+
 // Put adds or removes a slot.
 func (s *Set) Put(slot crdt.Slot, in bool) {
 	if in {
