@@ -99,7 +99,7 @@ func (cs *Conns) judge(s *engine.Sighting) {
 			s.Holds = engine.HoldsRewrite
 		}
 	case s.Source == engine.FromCheck:
-		// The delete of a connection has the time of its last known use, and the late entry is a later one.
+		// A connection's delete is dated by its last known use, so the late entry is newer than that delete.
 		if !s.Present && m.Options.Connects() {
 			s.Holds = engine.HoldsOlder
 		}

@@ -218,7 +218,7 @@ func (k *Keys) noteChange(slot crdt.Slot, c lastChange, now int64) {
 	}
 }
 
-// remember keeps the History of a key's page from being forgotten before now.
+// remember notes that a key's History is in use now, so that forget spares its page.
 func (k *Keys) remember(slot crdt.Slot, now int64) {
 	page := int(slot / slots.PageSize)
 	for page >= len(k.used) {

@@ -12,7 +12,7 @@ import "github.com/mapgossip/mapgossip/crdt"
 //     entry's write, and a difference makes the key unsettled. With hooks, an insert needs no lookup.
 //   - Nothing has shown the write, and the entry is recent. The two are concurrent, and the entry is
 //     written. If a record of the write arrives afterwards, the later version wins. Without a record, the
-//     write is lost.
+//     write is lost. A Policy that knows better sets Change.Late.
 //
 // HAZARD: a program writes the key between that lookup and the agent's write, and no hook reports it.
 // The late entry then wins.

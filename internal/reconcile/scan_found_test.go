@@ -20,7 +20,7 @@ import (
 	"github.com/mapgossip/mapgossip/test/seed"
 )
 
-// twinKeys is how many keys the twins have. With so few, most keys are in doubt at some time.
+// twinKeys is how many keys the twins have. With so few, most keys are unsettled at some time.
 const twinKeys = 12
 
 // twin is a plain Map with a kernel map. One twin confirms at once what a scan finds, and the other queues it.

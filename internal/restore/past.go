@@ -164,7 +164,7 @@ func Begin(m *policy.Map, past Past, how Opening) *Start {
 	return s
 }
 
-// Close returns the Past of the map, which must not be used afterwards. Carry out each Ready first.
+// Close ends the use of the map, and returns its Past. Carry out each Ready first.
 func (s *Start) Close() Past {
 	m := s.m
 	past := Past{Store: m.Store, Complete: s.FirstRead.complete, Exchanged: !s.FirstRead.isolated, noted: s.noted, lastRead: m.LastRead()}
