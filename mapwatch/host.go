@@ -85,3 +85,11 @@ func (h *Host) Close() error {
 	h.slices.close()
 	return nil
 }
+
+func (*Host) isHost() {}
+
+// IsHost reports whether a kernel is a Host, or embeds a Host. Any other kernel may be a simulation.
+func IsHost(k Kernel) bool {
+	_, is := k.(interface{ isHost() })
+	return is
+}
