@@ -82,7 +82,7 @@ func (r *sliceReader) readLocked(t kernelTable, first, limit int, buffer []byte)
 	if err != nil {
 		return Page{}, err
 	}
-	if _, err := r.memory.ReadAt(buffer, 0); err != nil {
+	if _, err := r.memory.ReadAt(buffer[:sliceHeadBytes], 0); err != nil {
 		return Page{}, err
 	}
 	head := func(field int) int { return int(binary.NativeEndian.Uint32(buffer[4*field:])) }
@@ -91,7 +91,8 @@ func (r *sliceReader) readLocked(t kernelTable, first, limit int, buffer []byte)
 		return Page{}, errElementsUnreadable
 	}
 	p.Bytes = buffer[sliceHeadBytes:][:int(n)*p.ElementBytes]
-	return p, nil
+	_, err = r.memory.ReadAt(p.Bytes, sliceHeadBytes)
+	return p, err
 }
 
 func (r *sliceReader) loadLocked() error {

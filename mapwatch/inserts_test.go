@@ -117,6 +117,52 @@ func TestInsertsAreFound(t *testing.T) {
 	}
 }
 
+// TestInsertsInSparseMap checks that a search of the used elements finds each new key at once, while
+// the used part grows from nothing, on every CPU.
+func TestInsertsInSparseMap(t *testing.T) {
+	for name, spec := range map[string]ebpf.MapSpec{
+		"hash": {Type: ebpf.Hash}, "percpu_hash": {Type: ebpf.PerCPUHash}, "lru_hash": {Type: ebpf.LRUHash}, "lru_percpu_hash": {Type: ebpf.LRUCPUHash},
+		"a list for each CPU": {Type: ebpf.LRUHash, Flags: unix.BPF_F_NO_COMMON_LRU},
+	} {
+		t.Run(name, func(t *testing.T) {
+			spec.MaxEntries = uint32(ebpf.MustPossibleCPU()) << 15
+			m := newNumbered(t, spec, 0)
+			searcher := m.Map.(mapwatch.InsertSearcher)
+			inserts := searcher.Inserts()
+			m.read(inserts)
+			deleted, end := 1, 1 // Key 0 has only zeros, as an element does that was never used.
+			for round := range 60 {
+				first := end
+				end += []int{1, 3, 300}[round%3]
+				onCPU(t, round, func() { m.write(first, end, false) })
+				found := m.read(inserts)
+				for key := first; key < end; key++ {
+					if found[key] == 0 {
+						t.Fatalf("round %d: key %d of %d to %d was not found", round, key, first, end-1)
+					}
+				}
+				if len(found) > 2*(end-first)+10 || !searcher.SearchesInserts() {
+					t.Fatalf("round %d: %d keys were passed for %d new ones", round, len(found), end-first)
+				}
+				onCPU(t, round/2, func() { m.write(deleted, deleted+1, true) })
+				deleted++
+			}
+		})
+	}
+}
+
+// TestInsertsOfEmptiedMap checks that a map gets no searches if it has few keys, but has once used
+// most of its elements.
+func TestInsertsOfEmptiedMap(t *testing.T) {
+	m := newNumbered(t, ebpf.MapSpec{Type: ebpf.Hash, MaxEntries: 8000}, 6000)
+	m.write(10, 6000, true)
+	m.read(m.Map)
+	searcher := m.Map.(mapwatch.InsertSearcher)
+	if found := m.read(searcher.Inserts()); searcher.SearchesInserts() || len(found) != 10 {
+		t.Errorf("searches is %t, and %d of 10 elements were passed", searcher.SearchesInserts(), len(found))
+	}
+}
+
 // TestInsertsFillAMap checks that the search reaches every element of the kernel's array, the spare
 // ones included.
 func TestInsertsFillAMap(t *testing.T) {
@@ -141,8 +187,7 @@ func TestInsertsOfOtherMaps(t *testing.T) {
 		elements int
 	}{
 		"not preallocated": {ebpf.MapSpec{Type: ebpf.Hash, MaxEntries: 8000, Flags: unix.BPF_F_NO_PREALLOC}, 5000},
-		"small":            {ebpf.MapSpec{Type: ebpf.Hash, MaxEntries: 8000}, 1000},
-		"sparse":           {ebpf.MapSpec{Type: ebpf.Hash, MaxEntries: 300_000}, 5000},
+		"small":            {ebpf.MapSpec{Type: ebpf.Hash, MaxEntries: 4000}, 1000},
 	} {
 		m := newNumbered(t, c.spec, c.elements)
 		searcher := m.Map.(mapwatch.InsertSearcher)

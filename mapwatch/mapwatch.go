@@ -106,12 +106,12 @@ type Scanner interface {
 
 // InsertSearcher is a Map that can find its new keys faster than by a Scan.
 type InsertSearcher interface {
-	// SearchesInserts reports whether that works and is worthwhile at present. It takes a preallocated hash map in which the
-	// latest Scan has found thousands of elements. SearchesInserts does not block.
+	// SearchesInserts reports whether that works and is worthwhile at present. It takes a preallocated hash map for thousands
+	// of elements, which is well filled or has never used most of them. SearchesInserts does not block.
 	SearchesInserts() bool
 	// Inserts returns a Scanner for one goroutine. Each of its scans passes the elements that were inserted since its previous
 	// scan. It may also pass others, and pass one twice. The values have the hazards of Map.Lookup. While SearchesInserts is
-	// false, a scan passes all elements. The first scan in which it is true passes none.
+	// false, a scan passes all elements. The first scan in which it is true may pass none.
 	Inserts() Scanner
 }
 

@@ -5,6 +5,8 @@ package mapwatch
 import (
 	"context"
 	"errors"
+
+	"golang.org/x/sys/unix"
 )
 
 // Reading the memory of an element takes about a sixth of the time that a Scan needs for it, and a
@@ -13,7 +15,16 @@ const memoryFill = 8
 
 // ScansMemory implements MemoryScanner.
 func (m *hostMap) ScansMemory() bool {
-	return !m.shape.IsPerCPU() && m.SearchesInserts() && int(m.scanned.Load()) >= m.shape.MaxEntries/memoryFill
+	isFilled := int(m.scanned.Load()) >= max(chunkElements, m.shape.MaxEntries/memoryFill)
+	return isFilled && !m.shape.IsPerCPU() && m.hasReadableMemory()
+}
+
+// hasReadableMemory reports whether the map has its elements in one array that readPage can copy.
+func (m *hostMap) hasReadableMemory() bool {
+	s := m.shape
+	isHash := s.Type == TypeHash || s.Type == TypePerCPUHash
+	preallocated := s.Evicts() || (isHash && m.m.Flags()&unix.BPF_F_NO_PREALLOC == 0)
+	return preallocated && s.KeyBytes+s.ValueBytes <= searchBytes && !m.host.slices.refused.Load()
 }
 
 // ScanMemory implements MemoryScanner.
