@@ -77,7 +77,7 @@ func (o *operations) get(index int, first []byte) error {
 // run carries out the first n operations, at most operationsAtOnce or one for each CPU. The program
 // takes one in each run: the one whose index is in its variable next, unless that is stop.
 func (o *operations) run(n int) error {
-	// A signal can end the run early, and the library then repeats it. The
+	// A signal can end the run early, and the run is then repeated. The
 	// program goes on with the next operation, and does nothing after the last.
 	err := errors.Join(
 		o.collection.Variables[inplaceVarStop].Set(uint32(n)),
@@ -86,9 +86,7 @@ func (o *operations) run(n int) error {
 	if err != nil {
 		return err
 	}
-	// The program ignores the packet, but the kernel needs one.
-	_, err = o.program.Run(&ebpf.RunOptions{Data: make([]byte, sys.PacketBytes), Repeat: uint32(n)})
-	return err
+	return runRepeatedly(o.program, n)
 }
 
 // counterPlaces returns the offsets and sizes of counters, as the programs take them.

@@ -122,14 +122,13 @@ func natElements(connection int, port uint32, at time.Duration) (session, revers
 
 // fill writes connections to the two tables by bare batch updates, and returns how long these took.
 func (b natBench) fill(sessions, reverse *ebpf.Map, connections int) time.Duration {
-	now, err := host.Monotonic()
-	b.must(err)
+	now := host.Monotonic()
 	keys, others, values := make([][natKeyBytes]byte, connections), make([][natKeyBytes]byte, connections), make([][natValueBytes]byte, connections)
 	for i := range keys {
 		keys[i], others[i], values[i] = natElements(i, uint32(i), now)
 	}
 	began := time.Now()
-	_, err = reverse.BatchUpdate(others, values, nil)
+	_, err := reverse.BatchUpdate(others, values, nil)
 	b.must(err)
 	_, err = sessions.BatchUpdate(keys, values, nil)
 	b.must(err)
@@ -247,8 +246,7 @@ func (b natBench) failover(standby bool, kind string) (cost failoverCost) {
 	second, stopSecond := b.start("second", nil, b.tables(apply, free), first.Members()[0].Addr)
 	defer stopSecond()
 	b.await(second, 0)
-	now, err := host.Monotonic()
-	b.must(err)
+	now := host.Monotonic()
 	inUse := make(map[uint32]bool)
 	connect := func(i int) {
 		session, back, value := natElements(i, ports[i], now)

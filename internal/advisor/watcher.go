@@ -15,6 +15,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
 	"github.com/mapgossip/mapgossip/internal/field/host"
 	"github.com/mapgossip/mapgossip/internal/sched/throttle"
+	"github.com/mapgossip/mapgossip/internal/sys/clock"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
@@ -125,9 +126,9 @@ func (w *watcher) run(ctx context.Context, duration time.Duration) error {
 		w.view.TakeMoved()
 		for _, m := range due(w.maps) {
 			w.pollQueues()
-			before := threadTime()
+			before := clock.Read(unix.CLOCK_THREAD_CPUTIME_ID)
 			m.err = m.read(ctx, w.view)
-			m.took(threadTime() - before)
+			m.took(clock.Read(unix.CLOCK_THREAD_CPUTIME_ID) - before)
 		}
 		if !slices.ContainsFunc(w.maps, func(m *watchedMap) bool { return m.err == nil }) ||
 			throttle.Sleep(ctx, min(readInterval, time.Until(end))) != nil || !time.Now().Before(end) {
@@ -174,13 +175,6 @@ func due(all []*watchedMap) (now []*watchedMap) {
 		}
 	}
 	return now
-}
-
-// threadTime returns the CPU time of this thread, or 0 if it is not known.
-func threadTime() time.Duration {
-	var t unix.Timespec
-	_ = unix.ClockGettime(unix.CLOCK_THREAD_CPUTIME_ID, &t)
-	return time.Duration(t.Nano())
 }
 
 var errEnough = errors.New("these elements are enough")

@@ -40,13 +40,14 @@ func (n *neighbourhood) read() ([]HostAddr, error) {
 		n.events = fd
 	}
 	for {
-		// What it says does not matter, nor that it is cut.
-		_, _, err := unix.Recvfrom(n.events, make([]byte, 64), 0)
+		// What it says does not matter, nor that it is cut. Each change of a map with interfaces comes
+		// here, so the call is raw, as those for packets are.
+		_, _, err := unix.RawSyscall6(unix.SYS_RECVFROM, uintptr(n.events), 0, 0, 0, 0, 0)
 		if err == unix.EAGAIN {
 			break
 		}
 		changed = true // also by ENOBUFS: there were more events than the socket holds
-		if err != nil && err != unix.ENOBUFS && err != unix.EINTR {
+		if err != 0 && err != unix.ENOBUFS && err != unix.EINTR {
 			break
 		}
 	}

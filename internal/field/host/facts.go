@@ -7,6 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mapgossip/mapgossip/internal/field/schema"
+	"github.com/mapgossip/mapgossip/internal/sys/clock"
 	"github.com/mapgossip/mapgossip/internal/sys/netif"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/option"
@@ -37,8 +38,8 @@ func Read(jiffies bool) (f option.HostFacts, err error) {
 		f.Monotonic = j.Monotonic
 		return f, err
 	}
-	f.Monotonic, err = Monotonic()
-	return f, err
+	f.Monotonic = Monotonic()
+	return f, nil
 }
 
 // ethernet maps each Ethernet address to the name of its interface, as
@@ -54,10 +55,4 @@ func ethernet(f option.HostFacts) map[string]string {
 }
 
 // Monotonic returns CLOCK_MONOTONIC of this host.
-func Monotonic() (time.Duration, error) {
-	var now unix.Timespec
-	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &now); err != nil {
-		return 0, fmt.Errorf("read the monotonic clock: %w", err)
-	}
-	return time.Duration(now.Nano()), nil
-}
+func Monotonic() time.Duration { return clock.Read(unix.CLOCK_MONOTONIC) }

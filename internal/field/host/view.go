@@ -46,7 +46,7 @@ type View struct {
 // wall clock.
 func NewView(read func(jiffies bool) (option.HostFacts, error), now func() time.Time) *View {
 	if read == nil {
-		return &View{read: Read, monotonic: Monotonic, now: now}
+		return &View{read: Read, now: now, monotonic: func() (time.Duration, error) { return Monotonic(), nil }}
 	}
 	return &View{read: read, now: now, monotonic: func() (time.Duration, error) {
 		f, err := read(false)

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/mapgossip/mapgossip/internal/sys/clock"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
@@ -30,18 +31,12 @@ func For(kernel mapwatch.Kernel) Stopwatch {
 // goroutine, so the goroutine stays on its thread meanwhile.
 func OnThread() (stop func() time.Duration) {
 	runtime.LockOSThread()
-	began := threadTime()
+	began := clock.Read(unix.CLOCK_THREAD_CPUTIME_ID)
 	return func() time.Duration {
-		work := threadTime() - began
+		work := clock.Read(unix.CLOCK_THREAD_CPUTIME_ID) - began
 		runtime.UnlockOSThread()
 		return work
 	}
-}
-
-func threadTime() time.Duration {
-	var t unix.Timespec
-	_ = unix.ClockGettime(unix.CLOCK_THREAD_CPUTIME_ID, &t) // Every thread has this clock.
-	return time.Duration(t.Nano())
 }
 
 // Elapsed returns the Stopwatch that reads a clock of nanoseconds.
