@@ -10,7 +10,8 @@
 // # Sending
 //
 // A few local changes leave at once, in one UDP packet, if the member has acknowledged all earlier
-// frames. A single change thus waits for no other goroutine.
+// frames. With at most eight receivers, earlier packets may also be unacknowledged. A single change
+// thus waits for no other goroutine.
 //
 // All other changes are queued for each receiver. A queue holds the key's slot in the store, and
 // the entry is read when it is sent. So the newest version is sent, and a waiting key takes 5 to 20
@@ -22,8 +23,11 @@
 // successors on a ring but the nearest get ten frames a second. What fits one packet goes by UDP,
 // and again by TCP unless it is acknowledged within 300 ms, or within twice the longest recent
 // delay. Larger batches go by TCP, with at most 2 MiB unacknowledged.
-// The receiver acknowledges a frame after merging it. A member that acknowledges nothing for 15 s
-// is stalled: its queue is dropped, and stays empty until the member sends something.
+//
+// The receiver acknowledges a frame after merging it. Among up to nine members, packets that come
+// less than 50 ms apart share an acknowledgement, which waits for up to 150 ms (acks.go). A member
+// that acknowledges nothing for 15 s is stalled: its queue is dropped, and stays empty until the
+// member sends something.
 //
 // # Routing
 //

@@ -162,6 +162,13 @@ func (fs *flights) none() bool {
 	return len(fs.bySeq) == 0
 }
 
+// hasStream reports whether a frame that went by TCP is unacknowledged.
+func (fs *flights) hasStream() bool {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	return len(fs.bySeq) > fs.packets
+}
+
 // full reports whether MaxPackets packets are unacknowledged.
 func (fs *flights) full() bool {
 	fs.mu.Lock()

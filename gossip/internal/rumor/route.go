@@ -126,7 +126,7 @@ func (r *Route) Spread(m Map, slots []crdt.Slot, from string) {
 	immediate := from == "" && len(hops) <= maxImmediate
 	for _, h := range hops {
 		for _, to := range receivers(h.members) {
-			if s := to.Sender; s.to.Node != from && !(immediate && s.sendNow(m, slots)) {
+			if s := to.Sender; s.to.Node != from && !(immediate && s.sendNow(m, slots, h.pace)) {
 				s.pace.Store(uint32(h.pace))
 				s.enqueue(lane, m, slots, false)
 			}
