@@ -10,6 +10,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/hostmap/scan"
 	"github.com/mapgossip/mapgossip/internal/reconcile"
+	"github.com/mapgossip/mapgossip/internal/sched/alarm"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
@@ -23,19 +24,18 @@ import (
 type quickScans struct {
 	host    feature.Host
 	sc      *Scanner
+	rereads *rereads
 	running map[*Map]*quickScanner
 }
 
-// quickScanner is the state of one map's quick scans. Only the event loop uses the fields inserted,
-// gap and primed.
+// quickScanner is the state of one map's quick scans. Only the event loop uses it.
 type quickScanner struct {
-	inserts  *hostmap.Changes
 	inserted int64         // At this boot time, the agent last found a new key.
 	gap      time.Duration // gap is the mean time between the latest new keys of a list, and otherwise 0.
 	primed   bool          // A quick scan of the present kind, search or copy, has run.
-	// wake signals a new key. It cuts short the pause between two quick scans, which grows while
-	// the map is idle.
-	wake chan struct{}
+	began    int64         // The latest quick scan began at this boot time.
+	period   time.Duration // The alarm next rings this long after began. After 0, the quick scans end.
+	next     alarm.Alarm
 }
 
 func (f *quickScans) Subscribe(on *feature.Hooks) { on.Executed.Add(f.noteInserts) }
@@ -50,29 +50,56 @@ func (f *quickScans) noteInserts(view *feature.Map, r reconcile.Ready) {
 	if m == nil || !f.needed(m) {
 		return
 	}
+	now := f.host.Now()
 	q := f.running[m]
 	if q == nil {
-		q = &quickScanner{inserts: hostmap.NewInserts(m.Kernel), wake: make(chan struct{}, 1)}
-		f.running[m] = q
-		r := f.sc.reading(m)
-		lease := r.lease()
-		visit := m.Lease(f.host.Loop.Visit)
-		f.host.Loop.Go(func() {
-			ctx := context.Background() // The scans need no cancellation: they stop when the event loop stops.
-			f.run(ctx, r, q, lease, visit)
-			_ = f.host.Loop.Visit(ctx, func() { delete(f.running, m) })
-		})
+		q = f.start(m, now)
 	}
-	now := f.host.Now()
 	gap := time.Duration(0)
 	if isList(view) {
 		gap = meanGap(q.gap, time.Duration(now-q.inserted), len(r.Recent))
 	}
 	q.inserted = now
 	q.gap = gap
-	select {
-	case q.wake <- struct{}{}:
-	default:
+	if q.period > minPeriod { // The period grows while the map is idle, and a new key cuts it short.
+		f.plan(m, q, now)
+	}
+}
+
+// start starts the quick scans of a map.
+func (f *quickScans) start(m *Map, now int64) *quickScanner {
+	q := &quickScanner{began: now}
+	f.running[m] = q
+	inserts := hostmap.NewInserts(m.Kernel)
+	r := f.sc.reading(m)
+	lease := r.lease()
+	visit := m.Lease(f.host.Loop.Visit)
+	q.next = f.sc.goWithAlarm(func(next alarm.Alarm) {
+		ctx := context.Background() // The scans need no cancellation: they stop when the event loop stops.
+		f.run(ctx, r, q, next, inserts, lease, visit)
+		_ = f.host.Loop.Visit(ctx, func() {
+			f.setPeriod(q, 0)
+			delete(f.running, m)
+		})
+	})
+	return q
+}
+
+// plan sets the alarm for the next quick scan.
+func (f *quickScans) plan(m *Map, q *quickScanner, now int64) {
+	f.setPeriod(q, f.period(m, q, now))
+	q.next.Set(q.period - time.Duration(now-q.began))
+}
+
+// setPeriod also notes whether the quick scans carry the rereads, which they do at minPeriod.
+func (f *quickScans) setPeriod(q *quickScanner, period time.Duration) {
+	carried, carries := q.period == minPeriod, period == minPeriod
+	q.period = period
+	switch {
+	case carries && !carried:
+		f.rereads.addCarriers(1)
+	case carried && !carries:
+		f.rereads.addCarriers(-1)
 	}
 }
 
@@ -117,7 +144,7 @@ func (f *quickScans) noteRead(scanned *Map, now int64) {
 }
 
 // period returns the time between two quick scans, or 0 if the regular scans come as often.
-func (f *quickScans) period(m *Map, q *quickScanner) time.Duration {
+func (f *quickScans) period(m *Map, q *quickScanner, now int64) time.Duration {
 	if searches := hostmap.SearchesInserts(m.Kernel); searches != m.searches { // A search and a copy of the map take very different times.
 		m.searches = searches
 		m.quickWork = workTimes{}
@@ -130,7 +157,7 @@ func (f *quickScans) period(m *Map, q *quickScanner) time.Duration {
 		Work:     min(m.quickWork.Typical(), 2*m.work.Latest()), // The map may have shrunk since its last quick scan.
 		Searches: m.searches,
 		Gap:      q.gap,
-		Idle:     time.Duration(f.host.Now() - q.inserted),
+		Idle:     time.Duration(now - q.inserted),
 	}.Period()
 	if period >= regular || !f.needed(m) {
 		return 0
@@ -141,37 +168,31 @@ func (f *quickScans) period(m *Map, q *quickScanner) time.Duration {
 // run repeats the quick scans of a map. It returns once they would come no more often than regular
 // scans, or when the kernel map is replaced or cannot be read. Both lease and visit are leases of
 // the map. Calls that change no entry use visit, which costs less CPU time.
-func (f *quickScans) run(ctx context.Context, r *reading, q *quickScanner, lease, visit feature.Lease) {
+func (f *quickScans) run(ctx context.Context, r *reading, q *quickScanner, next alarm.Alarm, inserts *hostmap.Changes, lease, visit feature.Lease) {
 	m := r.m
 	var period time.Duration
-	plan := func() { period = f.period(m, q) }
-	for began, err := f.host.Now(), visit.Call(ctx, plan); err == nil && period > 0; {
-		select {
-		case <-f.host.Loop.Done():
-			return
-		case <-q.wake:
-			if period > minPeriod { // A new key cannot make the period any shorter than that.
-				err = visit.Call(ctx, plan)
-			}
-			if err != nil || period == 0 || time.Duration(f.host.Now()-began) < period {
-				continue
-			}
-		case <-time.After(period - time.Duration(f.host.Now()-began)):
-		}
-		began = f.host.Now()
+	err := visit.Call(ctx, func() {
+		f.plan(m, q, f.host.Now())
+		period = q.period
+	})
+	for err == nil && period > 0 && next.Wait() {
+		began := f.host.Now()
 		r.work = 0
-		failed := f.scan(ctx, r, lease, q.inserts)
+		failed := f.scan(ctx, r, lease, inserts, period == minPeriod)
 		err = cmp.Or(failed, visit.Call(ctx, func() {
+			now := f.host.Now()
 			// The first search finds nothing, and may have to load its program. So it does not show
 			// how long searches take.
 			if q.primed || !m.searches {
 				m.quickWork.Add(r.work)
 				if failed == nil {
-					f.noteRead(m, f.host.Now())
+					f.noteRead(m, now)
 				}
 			}
 			q.primed = true
-			plan()
+			q.began = began
+			f.plan(m, q, now)
+			period = q.period
 		}))
 	}
 }
@@ -182,17 +203,29 @@ func (f *quickScans) run(ctx context.Context, r *reading, q *quickScanner, lease
 // before the inserts.
 var errTooManyNewKeys = errors.New("the map is full, or is being filled in bulk")
 
-// scan reads a map once, and passes the keys that the last read did not have to the event loop.
-func (f *quickScans) scan(ctx context.Context, r *reading, lease feature.Lease, inserts *hostmap.Changes) error {
-	return r.readAtOnce(ctx, inserts, nil, true, func(c scan.Chunk) (left error) {
-		if c.Len == 0 {
-			return nil
-		}
+// scan reads a map once, and passes the keys that the last read did not have to the event loop. If it
+// carries the rereads, it runs their round together with its first new keys, or else at its end.
+func (f *quickScans) scan(ctx context.Context, r *reading, lease feature.Lease, inserts *hostmap.Changes, carries bool) error {
+	pass := func(c scan.Chunk) (left error) {
 		err := lease.Call(ctx, func() {
-			if !lease.Map.State.ScannedInserts(c.Keys, c.Values, c.Len, c.ReadAt, f.host.Now()) {
+			if c.Len > 0 && !lease.Map.State.ScannedInserts(c.Keys, c.Values, c.Len, c.ReadAt, f.host.Now()) {
 				left = errTooManyNewKeys
+			}
+			if carries {
+				carries = false
+				f.rereads.round()
 			}
 		})
 		return cmp.Or(err, left)
+	}
+	err := r.readAtOnce(ctx, inserts, nil, true, func(c scan.Chunk) error {
+		if c.Len == 0 {
+			return nil
+		}
+		return pass(c)
 	})
+	if err != nil || !carries {
+		return err
+	}
+	return pass(scan.Chunk{})
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/reconcile"
+	"github.com/mapgossip/mapgossip/internal/sched/alarm"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
 
@@ -27,8 +28,11 @@ type rereads struct {
 	host     feature.Host
 	sc       *Scanner
 	ofMap    map[*feature.Map]*recentKeys
-	timer    *time.Timer
+	timer    alarm.Alarm
 	timerDue int64 // The timer fires at this boot time, or is stopped if this is 0.
+	// The quick scans of this many maps come so often that they run the rounds. The reads then need
+	// no wake-up of their own, and their changes share a packet with the new keys.
+	carriers int
 }
 
 // recentKeys has one schedule for each origin of a key: inserted here, received from another
@@ -67,7 +71,9 @@ func (f *rereads) add(m *feature.Map, r reconcile.Ready) {
 			recent[k.Origin].Add(k.Slot, now)
 		}
 	}
-	f.schedule(recent, now)
+	if f.carriers == 0 {
+		f.schedule(recent, now)
+	}
 }
 
 // schedule makes the timer fire no later than the next due read of one map's recent keys.
@@ -81,11 +87,24 @@ func (f *rereads) schedule(recent *recentKeys, now int64) {
 		return
 	}
 	f.timerDue = due
-	if f.timer != nil {
-		f.timer.Reset(time.Duration(due - now))
-		return
+	if f.timer == nil {
+		f.timer = f.sc.goWithAlarm(func(timer alarm.Alarm) {
+			for timer.Wait() {
+				_ = f.host.Loop.CallSoon(context.Background(), func() {}, f.round)
+			}
+		})
 	}
-	f.timer = time.AfterFunc(time.Duration(due-now), func() { _ = f.host.Loop.CallSoon(context.Background(), func() {}, f.round) })
+	f.timer.Set(time.Duration(due - now))
+}
+
+// addCarriers changes the number of carriers by n, which may be negative.
+func (f *rereads) addCarriers(n int) {
+	f.carriers += n
+	for _, m := range f.sc.maps {
+		if recent := f.ofMap[m.Map]; recent != nil && f.carriers == 0 {
+			f.schedule(recent, f.host.Now())
+		}
+	}
 }
 
 // round reads the keys that are due. Replication comes first: the reads are put off while records
@@ -114,7 +133,9 @@ func (f *rereads) round() {
 		if found {
 			changed = append(changed, m.Map)
 		}
-		f.schedule(recent, now)
+		if f.carriers == 0 || left == 0 { // What is overdue does not wait for a quick scan.
+			f.schedule(recent, now)
+		}
 	}
 	f.host.Confine(changed...)
 	if slices.ContainsFunc(changed, func(m *feature.Map) bool { return m.State.Unsettled.Len() > 0 }) {

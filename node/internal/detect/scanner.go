@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/sched/alarm"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/internal/feature"
 )
@@ -74,8 +75,9 @@ func (sc *Scanner) Subscribe(on *feature.Hooks) {
 		}
 	})
 	on.Maintain.Add(sc.reportLateness)
-	(&rereads{host: sc.host, sc: sc, ofMap: make(map[*feature.Map]*recentKeys)}).Subscribe(on)
-	(&quickScans{host: sc.host, sc: sc, running: make(map[*Map]*quickScanner)}).Subscribe(on)
+	rereads := &rereads{host: sc.host, sc: sc, ofMap: make(map[*feature.Map]*recentKeys)}
+	rereads.Subscribe(on)
+	(&quickScans{host: sc.host, sc: sc, rereads: rereads, running: make(map[*Map]*quickScanner)}).Subscribe(on)
 }
 
 // Add begins to track a new map.
@@ -100,6 +102,25 @@ func (sc *Scanner) Watermark(view *feature.Map) int64 {
 		return view.Scans.ReadFrom
 	}
 	return sc.Capture.Watermark()
+}
+
+// goWithAlarm runs work in the background, and returns the alarm that it passes to work. That alarm
+// is closed when work or the event loop ends.
+func (sc *Scanner) goWithAlarm(work func(alarm.Alarm)) alarm.Alarm {
+	a := sc.host.NewAlarm()
+	ended := make(chan struct{})
+	sc.host.Loop.Go(func() {
+		defer close(ended)
+		work(a)
+	})
+	sc.host.Loop.Go(func() {
+		defer a.Close()
+		select {
+		case <-ended:
+		case <-sc.host.Loop.Done():
+		}
+	})
+	return a
 }
 
 // withKernel returns the maps that have a kernel map.

@@ -6,6 +6,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/operator/finding"
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/sched/alarm"
 	"github.com/mapgossip/mapgossip/internal/sched/cputime"
 	"github.com/mapgossip/mapgossip/internal/sched/loop"
 )
@@ -36,7 +37,8 @@ type Host struct {
 	Now     func() int64           // Now reads the boot clock.
 	Wall    func(boot int64) int64 // Wall converts a boot time to wall time, which the versions of entries use.
 
-	Stopwatch cputime.Stopwatch // Stopwatch measures the work that a budget counts.
+	Stopwatch cputime.Stopwatch  // Stopwatch measures the work that a budget counts.
+	NewAlarm  func() alarm.Alarm // NewAlarm returns a timer for work that comes many times a second.
 }
 
 // These constants set the pace of the event loop. Features size their own work by them.
