@@ -99,6 +99,9 @@ func (n *Node) Load(ctx context.Context, mapName string, file io.Reader, o LoadO
 	if err != nil {
 		return WriteReport{}, err
 	}
+	if err := n.endRest(ctx, mapName); err != nil {
+		return WriteReport{}, err
+	}
 	report, err := m.Load(ctx, file, edit.Options(o))
 	refused := errors.Is(err, ErrInput)
 	if refused && !o.DryRun {

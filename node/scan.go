@@ -83,6 +83,21 @@ func (n *Node) Flush(ctx context.Context) error {
 	}))...)
 }
 
+// endRest blocks until the store has the changes that programs made while a map's scans rested.
+func (n *Node) endRest(ctx context.Context, mapName string) error {
+	var b *binding
+	var request *detect.Request
+	err := n.maps.withMap(ctx, mapName, func(its *binding) error {
+		b = its
+		request = n.scanner.EndRest(context.WithoutCancel(ctx), b.scan)
+		return nil
+	})
+	if request != nil {
+		_, err = n.awaitScan(ctx, mapName, b, request, 0)
+	}
+	return err
+}
+
 // lastRead reads the live maps before a stop. It does not wait for a read that hangs in the kernel,
 // because the member must still send what it has, and leave.
 func (n *Node) lastRead(ctx context.Context) error {

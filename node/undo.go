@@ -45,6 +45,9 @@ func (n *Node) Undo(ctx context.Context, mapName string, o UndoOptions) (UndoRep
 	if err != nil {
 		return UndoReport{}, err
 	}
+	if err := n.endRest(ctx, mapName); err != nil {
+		return UndoReport{}, err
+	}
 	files, notRestored, err := n.historyOf(ctx, mapName)
 	if err != nil {
 		return UndoReport{}, err

@@ -14,6 +14,7 @@ type delays struct {
 	hooked  peak
 	inserts gaps // This measures the time between two reads that can find a new key.
 	inPlace gaps // This measures the time between two reads that compare all values.
+	checks  gaps // This is inPlace without the time for which scans have rested on purpose.
 }
 
 // compared notes that a read has just compared all values of the map with the store. Such a read
@@ -21,6 +22,13 @@ type delays struct {
 func (d *delays) compared(now int64) {
 	d.inserts.Read(now)
 	d.inPlace.Read(now)
+	d.checks.Read(now)
+}
+
+// rested notes that the kernel's count has just shown no new key, so that a scan was put off.
+func (d *delays) rested(now int64) {
+	d.inserts.Read(now)
+	d.checks.Read(now)
 }
 
 // NoticeDelays returns how long the agent has lately taken to notice two kinds of change: an

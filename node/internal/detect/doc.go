@@ -13,7 +13,8 @@
 // Request. The rules for connections rely on it to see every use. It is a change scan unless the map
 // needs a full scan. Where regular scans are more than a second apart, as with hooks, extra change
 // scans run between them, as often as their cost allows. In a large map, they also run during a
-// regular full scan. plan.go has these decisions.
+// regular full scan. plan.go has these decisions. The regular scans of a large trie rest while the
+// kernel's count of its elements shows no change (trie_rest.go).
 //
 // A record is a kernel hook's report of one change. A call of BPF_MAP_LOOKUP_AND_DELETE_BATCH
 // leaves a record that names no keys. It sets Map.Drained, and the next regular scan is then a full

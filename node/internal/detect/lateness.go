@@ -39,7 +39,7 @@ func (m *Map) Lateness(now int64) time.Duration {
 	if m.Stage != feature.Live || m.Replaced {
 		return 0
 	}
-	apart := m.delays.inPlace.Longest(0, now)
+	apart := m.delays.checks.Longest(0, now)
 	if m.hasCounters() {
 		apart = max(apart, m.turns.rounds.Longest(0, now))
 	}

@@ -28,8 +28,13 @@ func (sc *Scanner) StartDue(ctx context.Context) {
 func (sc *Scanner) startAtBeat(ctx context.Context, m *Map, beat int64) {
 	due := beat + m.lag
 	lag := sc.host.Now() - beat
-	needsRegular := m.requested != nil || m.Lost || m.outdated(due)
-	if needsRegular && m.mayStart() {
+	isUrgent := m.requested != nil || m.Lost
+	switch {
+	case !m.mayStart(), !isUrgent && !m.outdated(due):
+	case !isUrgent && sc.restsAt(m, due):
+		m.restedAt = due
+		m.delays.rested(due)
+	default:
 		sc.start(ctx, m)
 		m.lag = lag
 	}

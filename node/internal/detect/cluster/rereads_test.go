@@ -22,6 +22,7 @@ type readCounter struct {
 	mapwatch.Kernel
 	lookups, scans, scanTakes atomic.Int64
 	searchTakes               atomic.Int64 // If searchTakes is not 0, the maps can search for new keys, which takes that long.
+	counts                    func() int   // If counts is not nil, the kernel counts the elements of its map, as that of a trie.
 }
 
 type readCounted struct {
@@ -51,6 +52,14 @@ func (m readCounted) Scan(ctx context.Context, fn func(keys, values []byte, n in
 
 func (m readCounted) SearchesInserts() bool     { return m.by.searchTakes.Load() > 0 }
 func (m readCounted) Inserts() mapwatch.Scanner { return searched{m} }
+
+func (m readCounted) HasLen(elements int) bool {
+	return m.by.counts != nil && m.by.counts() == elements
+}
+
+func (m readCounted) Skim(ctx context.Context, fn func(keys, values []byte, n int) error) error {
+	return m.Scan(ctx, fn)
+}
 
 // searched is the search of a readCounted. It passes the old keys, too.
 type searched struct{ readCounted }
