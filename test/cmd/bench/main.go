@@ -109,6 +109,10 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 	if err := loopbackUp(); err != nil {
 		return err
 	}
+	// Users' hosts have a BPF file system there, in which an agent saves its latest records.
+	if _, err := mountBPFFS("/sys/fs/bpf"); err != nil { // It goes with the mount namespace.
+		return err
+	}
 	return measure(ctx, o, out)
 }
 

@@ -94,12 +94,14 @@ func crashRow(b *bench) ([]line, error) {
 			yardstick: fmt.Sprintf("conntrackd under traffic: %.1f %%", theirs), ratio: ratio(percent, theirs)}
 	}
 	active := cpuLine("  CPU on the active host", agents.cpu, activeHost)
-	active.goal, active.met = "<= 2", agents.cpu.percent(activeHost) <= 2*conntrackd.cpu.percent(activeHost)
+	active.goal, active.met = "<= 1", agents.cpu.percent(activeHost) <= conntrackd.cpu.percent(activeHost)
+	other := cpuLine("  CPU on the other host", agents.cpu, backupHost)
+	other.goal, other.met = "<= 0.9", agents.cpu.percent(backupHost) <= 0.9*conntrackd.cpu.percent(backupHost)
 	scanned := cpuLine("  the same, one scan a second", batched.cpu, activeHost)
 	scanned.why = fmt.Sprintf("a crash then loses %v", &batched)
 	return []line{loss, control, active, scanned,
 		cpuLine("  the same, without traffic", idle, activeHost),
-		cpuLine("  CPU on the other host", agents.cpu, backupHost),
+		other,
 	}, nil
 }
 
