@@ -5,7 +5,11 @@
 package quickjson
 
 import (
+	"bytes"
+	"fmt"
+
 	"github.com/go-json-experiment/json"
+	"github.com/go-json-experiment/json/jsontext"
 	jsonv1 "github.com/go-json-experiment/json/v1"
 )
 
@@ -17,6 +21,22 @@ func Unmarshal(text []byte, to any) error {
 // UnmarshalKnown is Unmarshal that refuses a member for which a struct has no field.
 func UnmarshalKnown(text []byte, to any) error {
 	return unmarshal(text, to, json.RejectUnknownMembers(true))
+}
+
+// Text returns the string that an object has under a name. It does not read what follows that member.
+func Text(object []byte, name string) (string, error) {
+	d := jsontext.NewDecoder(bytes.NewBuffer(object))
+	start, err := d.ReadToken()
+	for err == nil && start.Kind() == '{' && d.PeekKind() == '"' {
+		var member jsontext.Token
+		member, err = d.ReadToken()
+		if err == nil && member.String() == name && d.PeekKind() == '"' {
+			text, err := d.ReadToken()
+			return text.String(), err
+		}
+		err = d.SkipValue()
+	}
+	return "", fmt.Errorf("the JSON has no object with a string %q", name)
 }
 
 func unmarshal(text []byte, to any, option json.Options) error {

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/go-json-experiment/json/jsontext"
 )
 
 type row struct {
@@ -28,6 +30,24 @@ func FuzzUnmarshal(f *testing.F) {
 		wantErr := json.Unmarshal(text, &want)
 		if (gotErr == nil) != (wantErr == nil) || (gotErr == nil && !reflect.DeepEqual(got, want)) {
 			t.Errorf("got %+v, %v, want %+v, %v", got, gotErr, want, wantErr)
+		}
+	})
+}
+
+// FuzzText checks that Text finds only what a whole decoding finds.
+func FuzzText(f *testing.F) {
+	for _, seed := range []string{`{"map": "key", "a": {"key": "inner"}, "key": "0a\u0030"}`, `{"key": 1}`, `["key", "a"]`, `{"key": "a`, `{}`, ``} {
+		f.Add([]byte(seed))
+	}
+	f.Fuzz(func(t *testing.T, text []byte) {
+		got, err := Text(text, "key")
+		if !jsontext.Value(text).IsValid() {
+			return
+		}
+		var object map[string]any
+		_ = json.Unmarshal(text, &object) // Another kind of value leaves object empty.
+		if want, has := object["key"].(string); has != (err == nil) || got != want {
+			t.Errorf("got %q, %v, want %q", got, err, want)
 		}
 	})
 }
