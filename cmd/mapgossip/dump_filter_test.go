@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/api"
-	"github.com/mapgossip/mapgossip/api/fake"
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/internal/bpf/layout"
 	"github.com/mapgossip/mapgossip/internal/counter"
@@ -68,7 +67,6 @@ func filteringAgent(t *testing.T, maps answers, entries []node.Entry) string {
 			return
 		}
 		q := status.Query{Text: r.URL.Query().Get("q"), Keys: r.URL.Query()["key"], Tombstones: true}
-		w.Header().Set(inspect.FilterHeader, "1")
 		err := inspect.Entries(r.Context(), untypedMap{t, entries}, q, func(some []node.Entry) error {
 			for _, e := range some {
 				_, _ = io.WriteString(w, text(t, e))
@@ -168,17 +166,6 @@ func hostsIn(dump string) (letters string) {
 		}
 	}
 	return letters
-}
-
-// An agent that ignores a filter lists all entries. The command must not print them as matches.
-func TestDumpRefusesIgnoredFilter(t *testing.T) {
-	at := agentAt(t, answers{"GET /v1/maps/nat": text(t, natMap()), "GET /v1/maps/nat/entries?q=value%3D0x00010000%2F0xffff0000": text(t, fake.Entry())})
-	for _, format := range []string{"table", "json", "typed", "list"} {
-		r := invoke(t, nil, "dump", "-o", format, "--http", at, "nat", "public_port=1")
-		if r.code != exitFailed || r.stdout != "" || !strings.Contains(r.stderr, "too old for this filter") {
-			t.Errorf("%s: %+v, want a refusal", format, r)
-		}
-	}
 }
 
 // A listing reads the whole map, so get asks for only one, however many keys match.

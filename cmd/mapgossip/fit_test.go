@@ -2,10 +2,6 @@ package main
 
 import (
 	"encoding/json"
-	"io"
-	"maps"
-	"net/http"
-	"net/http/httptest"
 	"strings"
 	"testing"
 
@@ -97,34 +93,24 @@ func TestStatusSelf(t *testing.T) {
 }
 
 // TestStatusSelfWithoutProgram: a lost program counts unless the check names maps, and --program
-// overrides that. An agent of release 0.8.0 does not say which verdicts a finding fails.
+// overrides that.
 func TestStatusSelfWithoutProgram(t *testing.T) {
 	s := fake.Well()
 	s.Findings = status.Findings{finding.ProgramGone("flows")}
-	current := newMux(fake.Node{State: s})
-	older := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		answer := httptest.NewRecorder()
-		current.ServeHTTP(answer, r)
-		maps.Copy(w.Header(), answer.Header())
-		w.WriteHeader(answer.Code)
-		_, _ = io.WriteString(w, strings.ReplaceAll(answer.Body.String(), `"fails"`, `"unknown_name"`))
-	})
-	for release, agent := range map[string]http.Handler{"this": current, "0.8.0": older} {
-		at := agentAt(t, agent)
-		for flags, code := range map[string]int{
-			"": 1, "--program": 1, "--program=false": 0,
-			"--map flows": 0, "--map flows --program": 1, "--map flows --program=false": 0,
-		} {
-			for _, env := range [][]string{nil, {"MAPGOSSIP_PROGRAM=true"}, {"MAPGOSSIP_PROGRAM=false"}, {"MAPGOSSIP_MAP=flows"}} {
-				r := invoke(t, env, append([]string{"status", "--self", "--http", at}, strings.Fields(flags)...)...)
-				if r.code != code || strings.Contains(r.stdout, "map flows: no program uses it any longer") != (code == 1) {
-					t.Errorf("release %s, %q with %q: %+v", release, flags, env, r)
-				}
+	at := agentAt(t, newMux(fake.Node{State: s}))
+	for flags, code := range map[string]int{
+		"": 1, "--program": 1, "--program=false": 0,
+		"--map flows": 0, "--map flows --program": 1, "--map flows --program=false": 0,
+	} {
+		for _, env := range [][]string{nil, {"MAPGOSSIP_PROGRAM=true"}, {"MAPGOSSIP_PROGRAM=false"}, {"MAPGOSSIP_MAP=flows"}} {
+			r := invoke(t, env, append([]string{"status", "--self", "--http", at}, strings.Fields(flags)...)...)
+			if r.code != code || strings.Contains(r.stdout, "map flows: no program uses it any longer") != (code == 1) {
+				t.Errorf("%q with %q: %+v", flags, env, r)
 			}
 		}
-		r := invoke(t, nil, "status", "--wide", "--http", at)
-		if r.code != 0 || !strings.Contains(r.stdout, "fit       no") || strings.Count(r.stdout, "no program uses it any longer") != 1 {
-			t.Errorf("release %s: %+v", release, r)
-		}
+	}
+	r := invoke(t, nil, "status", "--wide", "--http", at)
+	if r.code != 0 || !strings.Contains(r.stdout, "fit       no") || strings.Count(r.stdout, "no program uses it any longer") != 1 {
+		t.Errorf("status --wide: %+v", r)
 	}
 }

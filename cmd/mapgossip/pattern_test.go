@@ -3,7 +3,6 @@ package main
 import (
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -67,10 +66,7 @@ func TestExcludeInFile(t *testing.T) {
 // TestStatusLeftOut: status names the pins that patterns leave out, and stays green.
 func TestStatusLeftOut(t *testing.T) {
 	var b strings.Builder
-	s := api.Status{InSync: true, Ready: true, Healthy: true, Skipped: []string{"/a: it is frozen", "/b: no: it is a queue", "/ct:pending: it is frozen"}}
-	if got := groupedPins(s); !slices.Equal(got, s.Skipped) {
-		t.Errorf("without LeftOut: %q", got)
-	}
+	s := api.Status{InSync: true, Ready: true, Healthy: true}
 	s.LeftOut = []status.LeftOut{{Pin: "/a", Why: "it is frozen"}, {Pin: "/b", Why: "no: it is a queue"}, {Pin: "/ct:pending", Why: "it is frozen"}}
 	writeStatus(&b, s, nil, time.Now(), detail{}, false)
 	if want := "left out  by patterns of --map\n          - /a, /ct:pending: it is frozen\n          - /b: no: it is a queue\n"; !strings.Contains(b.String(), want) {

@@ -34,27 +34,6 @@ func (f Finding) String() string {
 	return f.Evidence + ": " + f.Remedy
 }
 
-// UnmarshalJSON reads a finding. An agent of release 0.8.0 does not say which verdicts its findings
-// fail. Each of its faults then counts against all verdicts, so that no verdict is a wrong yes.
-func (f *Finding) UnmarshalJSON(text []byte) error {
-	type fields Finding
-	var read struct {
-		fields
-		Fails *Severity `json:"fails"`
-	}
-	if err := json.Unmarshal(text, &read); err != nil {
-		return err
-	}
-	*f = Finding(read.fields)
-	switch {
-	case read.Fails != nil:
-		f.Severity = *read.Fails
-	case !f.Notice:
-		f.Severity = Unhealthy | NotReady | BlocksRollout | Unfit | OutOfSync
-	}
-	return nil
-}
-
 // Severity is the set of verdicts that a finding turns to no. It is a set and not a scale, because
 // the verdicts are independent: a host in its initial sync is healthy but not ready, and a host
 // with a wrong clock is the reverse. In JSON, it is a list of the verdicts' names.

@@ -29,21 +29,3 @@ func TestSeveritySkipsUnknownVerdicts(t *testing.T) {
 		t.Errorf("got %05b: %v", read, err)
 	}
 }
-
-func TestFindingWithoutVerdictsGivesNoYes(t *testing.T) {
-	for text, wantFit := range map[string]bool{
-		`[{"code":"map-absent"}]`:                false,
-		`[{"code":"unencrypted","notice":true}]`: true,
-		`[{"code":"layout","fails":[]}]`:         true,
-		`[{"code":"unfit","fails":["fit"]}]`:     false,
-		`[{"code":"split","fails":["in_sync"]}]`: true,
-	} {
-		var list Findings
-		if err := json.Unmarshal([]byte(text), &list); err != nil || list[0].Code == "" {
-			t.Fatalf("%s reads as %+v: %v", text, list, err)
-		}
-		if fit, _ := list.Verdict(Unfit); fit != wantFit {
-			t.Errorf("with %s, the host is fit: %t", text, fit)
-		}
-	}
-}
