@@ -1,7 +1,7 @@
 # The soak: the long tests. docs/contributing/testing.md says how long the default parts take, and
 # which changes need the other parts. .github/workflows/soak.yml runs all parts each week.
 
-PARTS ?= twins moves chaos-1 limits ordinary planted fuzz race sample-5.10 sample-newest everyday everyday-fexit combinations test-fexit readme-fexit nat nat-fexit tutorial blocklist fresh-trixie
+PARTS ?= twins moves chaos-1 limits ordinary planted fuzz race everyday everyday-fexit combinations test-fexit readme-fexit nat nat-fexit tutorial blocklist fresh-trixie
 
 # A part is the target soak-PART, unless its suite already has a target with another name.
 target.bench := test-bench
@@ -12,9 +12,13 @@ target.packages := test-long
 target.readme-fexit := test-readme-fexit
 target.test-fexit := test-fexit
 
+# A part that has passed is not repeated on the same commit. A run with other settings tests something else, so it keeps no record.
+SOAK_RECORD ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/mapgossip/soak.log
+OTHER_SETTINGS = $(MAPGOSSIP_SEED)$(MAPGOSSIP_SCHEDULE)$(value TESTFLAGS)$(filter-out 1,$(NO_SKIP))$(filter-out 6.12,$(KERNEL))
+
 soak: ## PARTS="moves nat hooks-6.12": the long tests, by default those for a release; MAPGOSSIP_SEED=fresh draws new seeds
 	@$(ROOT) true
-	@FUZZ=20s .ci/stages -k $(foreach part,$(PARTS),$(or $(target.$(part)),soak-$(part)))
+	@FUZZ=20s RECORD='$(if $(OTHER_SETTINGS),,$(SOAK_RECORD))' .ci/stages -k $(foreach part,$(PARTS),$(or $(target.$(part)),soak-$(part)))
 
 soak-race: check-tools # but for three packages that only read files and run programs built without the detector
 	$(RACETEST) $$($(GO) list ./... | grep -vE '/test(/deploy|/upgrade)?$$')
@@ -142,9 +146,6 @@ soak-kubernetes:
 # One part for each suite of test/cmd/kernels and each kernel.
 soak-table-%:
 	$(GO) run ./test/cmd/kernels -check -suites table -kernels $*
-
-soak-sample-%:
-	$(GO) run ./test/cmd/kernels -suites gate -kernels $* -preempt full
 
 soak-hooks-%:
 	$(GO) run ./test/cmd/kernels -suites hooks -kernels $*

@@ -50,3 +50,17 @@ jobs:
         env:
           CHOSEN: ${{ matrix.parts }}
           GOMEMLIMIT: 14GiB # for the part thousand
+
+  # Users build with the newest Go, whatever go.mod asks for.
+  newest-go:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version: stable
+          check-latest: true
+      - run: make build test
