@@ -42,7 +42,7 @@ STRICT = $(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) MAPGOSSIP_SEED=$${MAPGOSSIP_SEED:-
 ROOTTEST = $(STRICT) $(GOTEST)
 RACETEST = $(STRICT) CGO_ENABLED=1 $(GOTEST) -race
 
-.PHONY: help cluster cluster-tools check-tools test-readme test-proxy test-guides build install release generate demo test check soak test-long test-alerts test-openapi test-hosts test-chaos test-race test-hooks test-everyday test-combinations explore test-kernels debian-tools test-host incidents example example-quota example-tools chaos churn fuzz test-bench lint generated tidy programs bench bench-compare bench-parts
+.PHONY: help cluster cluster-tools check-tools test-readme test-proxy test-guides build install release generate demo test check soak test-long test-alerts test-openapi test-hosts test-chaos test-race test-hooks test-everyday test-combinations explore kernels test-kernels debian-tools test-host incidents example example-quota example-tools chaos churn fuzz test-bench lint generated tidy programs bench bench-compare bench-parts
 
 # Nothing computes beside an emulator: that starves its guests.
 .NOTPARALLEL:
@@ -98,7 +98,7 @@ endif
 GATE := check-tools lint tidy generated test test-long test-hosts test-alerts test-openapi test-chaos test-race test-hooks test-everyday test-everyday-fexit test-combinations test-readme test-proxy test-guides
 check: ## the gate, which CI runs: lint, the long tests, three emulated hosts, the race detector, the hooks on a real kernel, the README
 	@$(ROOT) true # The stages then need no password.
-	@skipped=$$(mktemp); trap 'rm -f "$$skipped"' EXIT; SKIPPED_TESTS=$$skipped MAPGOSSIP_SEED= .ci/stages $(GATE)
+	@skipped=$$(mktemp); trap 'rm -f "$$skipped"' EXIT; SKIPPED_TESTS=$$skipped MAPGOSSIP_SEED= RECORD= .ci/stages $(GATE)
 
 check-tools:
 	@$(INSTALL) shellcheck $(sort $(TEST_TOOLS) $(CLUSTER_TOOLS) $(EXAMPLE_TOOLS) $(PROXY_TOOLS))
@@ -192,6 +192,9 @@ test-host: debian-tools ## the systemd unit and the image on an emulated Debian,
 	$(ROOT) $(GOTEST) -v -tags host -run '^TestHost' ./test/deploy
 
 KERNELS ?= 5.10 6.1 6.12 6.18 newest 6.12-arm64 newest-arm64
+kernels: ## KERNELS="6.1 newest-arm64": for a release, a sample of the guest tests, the reader of programs and two agents with hooks on each; notes the commit in docs/contributing/kernel-matrix.md
+	$(GO) run ./test/cmd/kernels -sample -kernels "$(KERNELS)"
+
 test-kernels: ## KERNELS="6.1 newest-arm64": every way to change every type of map, races, losses and mapwatch's tests on each, by each kind of preemption; writes the table in docs/contributing/kernel-matrix.md (about an hour a kernel)
 	$(GO) run ./test/cmd/kernels -kernels "$(KERNELS)"
 

@@ -52,6 +52,8 @@ type Report struct {
 	Release       string   `json:"release"`           // as uname -r prints it
 	Preempt       []string `json:"preempt,omitempty"` // all kinds that were tried; empty: the kernel offers no choice
 	SlowestScanMS int64    `json:"slowest_scan_ms"`   // longest time until a scan each second found a change
+	Measured      string   `json:"measured"`          // the commit that gave the cells of all types
+	Sampled       string   `json:"sampled,omitempty"` // the latest commit that has passed 'make kernels'
 	Cells         []Cell   `json:"cells"`
 }
 

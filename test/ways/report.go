@@ -72,6 +72,7 @@ func (r Report) Update(before Report, types []string) Report {
 		return cmp.Or(cmp.Compare(order(a), order(b)), strings.Compare(a.Preempt, b.Preempt))
 	})
 	r.SlowestScanMS = max(r.SlowestScanMS, before.SlowestScanMS)
+	r.Measured = before.Measured
 	return r
 }
 
@@ -136,6 +137,17 @@ func WriteTables(root string) error {
 	return nil
 }
 
+// commits returns the table that says on which commit each kernel was tested.
+func commits(reports []Report) string {
+	var b strings.Builder
+	b.WriteString("| kernel | commit of the table | latest commit that has passed `make kernels` |\n| --- | --- | --- |\n")
+	byVersion := func(a, b Report) int { return compareKernels(a.label(), b.label()) }
+	for _, r := range slices.SortedFunc(slices.Values(reports), byVersion) {
+		fmt.Fprintf(&b, "| %s | %s | %s |\n", r.Release, r.Measured, cmp.Or(r.Sampled, "none"))
+	}
+	return b.String()
+}
+
 // tables returns the files with tables, in their current content.
 func tables(root string) (map[string]string, error) {
 	reports, err := ReadReports(root)
@@ -151,7 +163,7 @@ func tables(root string) (map[string]string, error) {
 	if !found || !ended {
 		return nil, fmt.Errorf("%s has no place for the table: want the lines %q and %q", Page, strings.TrimSpace(sectionBegin), strings.TrimSpace(sectionEnd))
 	}
-	section := Markdown(reports, "../../"+MatrixFile)
+	section := Markdown(reports, "../../"+MatrixFile) + "\n" + commits(reports)
 	return map[string]string{
 		Page:       before + sectionBegin + "\n" + section + "\n" + sectionEnd + after,
 		MatrixFile: Matrix(reports),

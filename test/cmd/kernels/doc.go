@@ -3,7 +3,7 @@
 //
 // The suite "table" finds out what becomes of each kind of change to a map, and writes the tables in
 // docs/contributing/kernel-matrix.md and in package ways. With -check it writes nothing, and fails if the results differ from
-// the tables.
+// the tables. With -sample it runs a part of each suite, and notes in the tables which commit has passed.
 //
 // The command has the requirements of package lab, and the working directory must be the module's root.
 package main

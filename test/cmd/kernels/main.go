@@ -9,8 +9,10 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -45,6 +47,43 @@ const (
 	allPreempt = "none full"
 )
 
+// The sample for a release. In the suite table, two agents with hooks replicate each change of a map.
+const (
+	sampleSuites  = suiteTable + " " + suiteGate + " " + suiteReader
+	samplePreempt = "full"
+	sampleTypes   = "hash"
+)
+
+// withChanges follows the commit if the checkout differs from it.
+const withChanges = " with changes"
+
+// testedCommit names the checkout. The files that this command writes do not count as changes.
+func testedCommit(ctx context.Context) (string, error) {
+	head, err := exec.CommandContext(ctx, "git", "rev-parse", "--short=8", "HEAD").Output()
+	if err != nil {
+		return "", fmt.Errorf("ask git for the commit: %w; run this command in a clone", err)
+	}
+	changes, err := exec.CommandContext(ctx, "git", "status", "--porcelain", "--", ":!"+ways.Folder, ":!"+ways.Page, ":!"+ways.MatrixFile).Output()
+	if err != nil {
+		return "", fmt.Errorf("ask git for the changes: %w", err)
+	}
+	commit := strings.TrimSpace(string(head))
+	if len(changes) > 0 {
+		commit += withChanges
+	}
+	return commit, nil
+}
+
+// hasPassed reports whether a kernel has passed the sample on a commit, and says so.
+func hasPassed(kernel, commit string) bool {
+	report, err := ways.ReadReport(root, kernel)
+	passed := err == nil && report.Sampled == commit && !strings.HasSuffix(commit, withChanges)
+	if passed {
+		fmt.Fprintf(os.Stderr, "%s: passed earlier on %s\n", kernel, commit)
+	}
+	return passed
+}
+
 func run(ctx context.Context) error {
 	began := time.Now()
 	kernels := flag.String("kernels", allKernels, "`series` of kernels, divided by spaces, with -arm64 for those of another architecture than this machine's")
@@ -52,12 +91,21 @@ func run(ctx context.Context) error {
 	check := flag.Bool("check", false, "compare with what was found before, and write nothing")
 	suites := flag.String("suites", strings.Join(soakSuites, " "), "`names` of suites, divided by spaces; "+suiteGate+" is a sample of the last three")
 	types := flag.String("types", "", "names of map `types` to try, divided by spaces; results of others stay (default: all)")
+	sample := flag.Bool("sample", false, "run the sample for a release, and note the commit; it skips the kernels that have passed on this commit")
 	flag.Parse()
-	b, err := newBench(strings.Fields(*suites), strings.Fields(*preempt), strings.Fields(*types))
+	commit, err := testedCommit(ctx)
 	if err != nil {
 		return err
 	}
 	all := strings.Fields(*kernels)
+	if *sample {
+		*suites, *preempt, *types = sampleSuites, samplePreempt, sampleTypes
+		all = slices.DeleteFunc(all, func(name string) bool { return hasPassed(name, commit) })
+	}
+	b, err := newBench(strings.Fields(*suites), strings.Fields(*preempt), strings.Fields(*types))
+	if err != nil {
+		return err
+	}
 	tools := programs
 	for _, k := range all {
 		_, arch := kernelOf(k)
@@ -79,10 +127,16 @@ func run(ctx context.Context) error {
 	for i, s := range all {
 		group.Go(func() {
 			report, err := b.kernel(ctx, s)
-			if before, missing := ways.ReadReport(root, s); b.table && len(b.types) > 0 && missing == nil {
+			before, missing := ways.ReadReport(root, s)
+			report.Measured, report.Sampled = commit, before.Sampled
+			if b.table && len(b.types) > 0 && missing == nil {
 				report = report.Update(before, b.types)
 			}
-			err = errors.Join(err, record(ctx, report, *check))
+			err = errors.Join(err, record(ctx, report, *check || *sample))
+			if err == nil && *sample {
+				before.Sampled = commit
+				err = before.Write(root)
+			}
 			if err != nil {
 				faults[i] = fmt.Errorf("kernel %s: %w", s, err)
 			}
