@@ -1,6 +1,4 @@
-// The verdict, its reasons and what to do, as 'mapgossip status' makes them of the
-// same JSON. Times of day replace ages, so that a screen reader reads a text again
-// only if there is something new.
+// The verdict, its reasons and what to do, as 'mapgossip status' makes them of the same JSON.
 
 import {laggards} from './groups.js';
 import {clock, count, never} from './text.js';

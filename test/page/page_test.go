@@ -256,7 +256,7 @@ func TestPageSpeaks(t *testing.T) {
 	p.says("#headline", "Not in sync")
 	p.says("#matrix", "= equal")
 	for _, must := range []struct{ expression, why string }{
-		{`document.querySelector('#verdict').getAttribute('aria-live') === 'polite'`, "the verdict is told when it changes"},
+		{`document.querySelector('#headline').parentElement.role === 'status'`, "the verdict is told when it changes"},
 		{`[...document.querySelectorAll('thead th')].every(th => th.scope === 'col')`, "headings of columns are told as such"},
 		{`[...document.querySelectorAll('tbody tr')].every(tr => tr.cells[0].scope === 'row')`, "rows have headings"},
 		{`[...document.querySelectorAll('input, select')].every(e => e.labels.length === 1)`, "what can be filled in has a label"},
@@ -271,8 +271,7 @@ func TestPageSpeaks(t *testing.T) {
 			t.Errorf("not so: %s: %s", must.why, must.expression)
 		}
 	}
-	// While there is nothing new to say, the verdict is left alone: else all of it
-	// would be read aloud every two seconds.
+	// While there is nothing new to say, the verdict is left alone, so that a reader keeps the place.
 	eval[bool](p, `(window.changed = new Set(), new MutationObserver(list => list.forEach(m => window.changed.add(m.target.textContent))).observe(document.querySelector('#verdict'), {subtree: true, childList: true, characterData: true}), true)`)
 	before := eval[string](p, `document.querySelector('#asked').textContent`)
 	p.until(fmt.Sprintf(`document.querySelector('#asked').textContent > %s`, oneLine(before)))
@@ -477,4 +476,23 @@ func TestPageInHiddenTab(t *testing.T) {
 	p.says("#headline", "Last known: ")
 	eval[bool](p, fmt.Sprintf(hide, false))
 	p.until(`document.title.startsWith('✓') && !document.body.classList.contains('stale')`)
+}
+
+// TestPageAnnouncesVerdictOnce: while a member stays out of sync, its details change, but no live region does.
+func TestPageAnnouncesVerdictOnce(t *testing.T) {
+	a := sickFake()
+	origin, _ := serveFake(t, a, "127.0.0.1:0")
+	p := openTab(t, chromium(t), screens()[0], origin+"/?every=0.2")
+	p.says("[role=status]", "Not in sync with 3 of 4")
+	const announced = `[...document.querySelectorAll('[role=status], [role=alert], [aria-live]')].map(e => e.textContent).join()`
+	before := eval[string](p, announced)
+	a.mu.Lock()
+	a.status.Members = slices.Clone(a.status.Members)
+	a.status.Members[2].LastSync = fake.Now()
+	a.status.Members[2].WhyNot = []string{"lacks 1809 of the entries in map flows"}
+	a.mu.Unlock()
+	p.says("#because li", "lb-3 lacks 1809 of the entries in map flows, last exchange at 12:00:00")
+	if after := eval[string](p, announced); after != before {
+		t.Errorf("a screen reader has heard\n%s\nand then hears\n%s", before, after)
+	}
 }
