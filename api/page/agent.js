@@ -19,6 +19,9 @@ export async function ask(path, signal = AbortSignal.timeout(patience)) {
 // isPassing reports whether the same request may succeed later: the agent is away or busy, or has not opened the map yet.
 export const isPassing = error => ![400, 403].includes(error.status);
 
+// isAway reports whether a request got no answer from the agent. 502 and 504 come from a proxy.
+export const isAway = error => [undefined, 502, 504].includes(error.status);
+
 export const mapPath = map => `/v1/maps/${encodeURIComponent(map)}`;
 
 // refusal explains why a request for keys and values failed.

@@ -180,6 +180,7 @@ function away(error) {
   byID('away').hidden = false;
   write(byID('away'), `The agent has not answered since ${clock(silentSince + skew, now())}: ${error.message}.${old} Is it running, and at this address? The page keeps trying.`);
   markStale();
+  showView(); // The ages go on counting.
 }
 
 // markStale keeps an old verdict from looking like a current one, also in the title of the tab.

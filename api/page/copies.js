@@ -1,7 +1,7 @@
 // Asks all members for one key, and says how old their answer is. story.js shows the answer,
 // and history.js the key's earlier versions.
 
-import {ask, isPassing, mapPath, refusal} from './agent.js';
+import {ask, isAway, isPassing, mapPath, refusal} from './agent.js';
 import {isLarge} from './groups.js';
 import {KeyHistory} from './history.js';
 import {link} from './route.js';
@@ -17,6 +17,7 @@ export class Copies {
   #path = '';      // of the key, for the next request
   #request = null; // aborts the request in progress
   #last = null;    // {at, answer} or {at, failure}
+  #endedAt = 0;    // when the last request ended
 
   // now returns the agent's time in ms. In a small cluster, the page asks again after period ms.
   constructor(now, period) {
@@ -58,7 +59,7 @@ export class Copies {
   draw(status, done) {
     const {members} = status, large = isLarge(members), last = this.#last, now = this.#now();
     const repeats = !large && (!last?.failure || isPassing(last.failure));
-    const isDue = !last || Math.abs(now - last.at) >= this.#period;
+    const isDue = !last || Math.abs(now - this.#endedAt) >= this.#period;
     if (repeats && isDue && !this.#request) this.#ask().then(done);
     // The history needs no other member, so a large cluster shows it before the button is pressed.
     const awaitsButton = !last && !this.#request;
@@ -77,7 +78,9 @@ export class Copies {
     const result = await ask(`${this.#path}/members`, signal).then(a => a.json()).then(answer => ({answer}), failure => ({failure}));
     if (signal.aborted) return;
     this.#request = null;
-    this.#last = {at: this.#now(), ...result};
+    this.#endedAt = this.#now();
+    const keepsAnswer = this.#last?.answer && result.failure && isAway(result.failure);
+    if (!keepsAnswer) this.#last = {at: this.#endedAt, ...result};
     if (result.failure) return;
     // A text that leaves out fields takes a read of the whole map, and finds no deleted key.
     this.#path = this.#pathOf(`0x${result.answer.key}`);

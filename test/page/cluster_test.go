@@ -353,3 +353,20 @@ func TestPageOfTextKey(t *testing.T) {
 	p.until(fmt.Sprintf(`document.querySelector('#key').value === %s`, oneLine(name)))
 	p.rows("#entries b, #story-title b", 0)
 }
+
+// TestPageAgesWithoutAgent: the last answer about a key stays, and its age goes on counting.
+func TestPageAgesWithoutAgent(t *testing.T) {
+	c := newPageCluster(t, "ipv4", bans())
+	c.ban(7, 1)
+	p := c.open(screens()[0], "#map=bans&key=192.0.2.7")
+	p.says("#story td", "the same value")
+	c.hangUp()
+	p.says("#away", "no connection")
+	// The first age that is shown may be the last one from before the end.
+	for range 2 {
+		age := p.text("#story-age")[0]
+		p.until(fmt.Sprintf(`(text => text.includes(' ago') && text !== %s)(document.querySelector('#story-age').textContent)`, oneLine(age)))
+	}
+	p.says("#story td", " ago")
+	p.shoot("key-without-agent")
+}
