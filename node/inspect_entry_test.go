@@ -12,6 +12,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/node/status"
 	"github.com/mapgossip/mapgossip/test/nodetest"
 	"github.com/mapgossip/mapgossip/test/simnet"
 )
@@ -266,7 +267,7 @@ func TestEntryAges(t *testing.T) {
 	})
 }
 
-// TestCopiesAges checks that the times of a member with other fields get no age, because they are on another clock.
+// TestCopiesAges checks that times get an age, and that the value of a member with other fields is not shown.
 func TestCopiesAges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.New(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -292,7 +293,9 @@ func TestCopiesAges(t *testing.T) {
 			t.Fatal(copies, err)
 		}
 		for _, c := range copies {
-			if c.Entry == nil || (c.Entry.ValueAges == "") != (c.Node == "n2") {
+			hasAges := c.Entry != nil && c.Entry.ValueAges != ""
+			hasOtherFields := c.Node == "n2"
+			if hasAges == hasOtherFields || (c.Mismatch == status.MismatchLayout) != hasOtherFields {
 				t.Errorf("%s: %+v %s", c.Node, c.Entry, c.Error)
 			}
 		}

@@ -3,7 +3,7 @@
 import {groupBy, isLarge, named} from './groups.js';
 import {memberCell} from './route.js';
 import {ago, byID, clock, count, expiry, fill, list, rounded, valueText} from './text.js';
-import {isDown, otherLayout, standing} from './zones.js';
+import {isDown, standing} from './zones.js';
 
 // show prints the answers of all members. now is in ms. map is the status of the key's map, if this member has it.
 export function show(answer, now, members, map) {
@@ -32,7 +32,7 @@ export function show(answer, now, members, map) {
 function describe(h, member, map) {
   if (!h.error) return {...h, kernel: h.entry ? kernel(h.entry, Boolean(map?.role) && member?.role === 'standby') : ''};
   if (member && isDown(member)) return {...h, failure: 'down'};
-  return {...h, failure: otherLayout(member, map?.name) ? 'other layout' : 'no answer'};
+  return {...h, failure: h.mismatch ?? 'no answer'};
 }
 
 // An entry without a writer is only in the kernel map.
@@ -70,6 +70,7 @@ function sentences(held, versions, without, now) {
   });
   if (versions.length > 0 && without.length > 0) texts.push(`${named(without, held)} ${without.length === 1 ? 'has' : 'have'} nothing.`);
   tell(h => h.failure === 'other layout', (names, one) => `${names} ${one ? 'has' : 'have'} another layout of the map.`);
+  tell(h => h.failure === 'no such map', (names, one) => `${names} ${one ? 'has' : 'have'} no such map.`);
   tell(h => h.failure === 'no answer', names => `No answer from ${names}.`);
   tell(h => h.failure === 'down', (names, one) => `${names} ${one ? 'is' : 'are'} down.`);
   list(byID('story-verdict'), texts);
@@ -77,7 +78,8 @@ function sentences(held, versions, without, now) {
 
 function row(h, newest, now) {
   const name = memberCell(h.node, h.self ? `${h.node} (this one)` : h.node);
-  if (h.error) return [name, {text: h.failure, tone: 'bad', title: h.error}, {text: h.error, tone: 'long bad'}, '', '', ''];
+  const tone = h.failure === 'no such map' ? 'note' : 'bad'; // A map may be meant for some members only.
+  if (h.error) return [name, {text: h.failure, tone, title: h.error}, {text: h.error, tone: `long ${tone}`}, '', '', ''];
   const e = h.entry;
   if (!hasVersion(h)) return [name, {text: 'nothing', tone: newest ? 'bad' : ''}, '', '', '', h.kernel];
   const latest = order(e) === order(newest);

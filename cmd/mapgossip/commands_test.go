@@ -14,6 +14,7 @@ import (
 	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/api/fake"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // answers is an agent with fixed answers, by method, path and body of the request.
@@ -101,7 +102,9 @@ func TestAnswersShown(t *testing.T) {
 	}{
 		{"get.txt", []string{"get", "flows", "saddr=10.0.0.1,dport=443"}, "GET /v1/maps/flows/entries/saddr=10.0.0.1%2Cdport=443", text(t, e), ""},
 		{"get-members.txt", []string{"get", "flows", "0a 00/%", "--members"}, "GET /v1/maps/flows/entries/0a%2000%2F%25/members",
-			held(self, node.Copy{Node: "lb-2", Entry: &other}, node.Copy{Node: "lb-3", Entry: &gone}, node.Copy{Node: "lb-4"}, node.Copy{Node: "lb-5", Error: "no answer within 3 s"}), ""},
+			held(self, node.Copy{Node: "lb-2", Entry: &other}, node.Copy{Node: "lb-3", Entry: &gone}, node.Copy{Node: "lb-4"}, node.Copy{Node: "lb-5", Error: "no answer within 3 s"},
+				node.Copy{Node: "lb-6", Mismatch: status.MismatchMap, Error: `map "flows": unknown map: this member replicates acl`},
+				node.Copy{Node: "lb-7", Mismatch: status.MismatchLayout, Error: "its map has another layout: hash, key 6 bytes, value 16 bytes"}), ""},
 		{"get-equal.txt", []string{"get", "flows", "0a", "--members"}, "GET /v1/maps/flows/entries/0a/members", held(self, node.Copy{Node: "lb-2", Entry: &e}), ""},
 		{"get-history.txt", []string{"get", "flows", "0a", "--history"}, "GET /v1/maps/flows/entries/0a/history",
 			text(t, node.History{Key: e.Key, Begins: fake.Now().Add(-time.Hour), Entries: []node.Entry{e, gone}}), ""},

@@ -71,7 +71,17 @@ type Copy struct {
 	Self  bool   `json:"self"`
 	Error string `json:"error"` // Error says why the member gave no usable answer.
 	Entry *Entry `json:"entry"` // Entry is nil if the member does not have the key.
+
+	// Mismatch is MismatchMap or MismatchLayout if that is the cause of Error. Such a member exchanges
+	// no entries of the map with this member.
+	Mismatch string `json:"mismatch,omitempty"`
 }
+
+// These are the values of Copy.Mismatch.
+const (
+	MismatchMap    = "no such map"
+	MismatchLayout = "other layout"
+)
 
 // Difference is a key for which two members have different entries, or whose entry is missing from
 // one member's kernel map (Entry.Pending, Entry.Evicted). The JSON names are a contract.

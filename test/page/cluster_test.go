@@ -370,3 +370,23 @@ func TestPageAgesWithoutAgent(t *testing.T) {
 	p.says("#story td", " ago")
 	p.shoot("key-without-agent")
 }
+
+// TestPageOfKeyWithoutMap: members that have no such map, or another layout of it, are not taken
+// for silent members or for members that have missed the key.
+func TestPageOfKeyWithoutMap(t *testing.T) {
+	wide := bans()
+	wide.ValueBytes = 8
+	c := newPageCluster(t, "ipv4", bans(), bans(), wide)
+	host, other := kernel.NewKernel(nil), bans()
+	other.Target = "/sys/fs/bpf/other"
+	host.AddMap(other)
+	runNode(t, c.network, 4, host, node.MapConfig{Name: "other", Target: other.Target})
+	c.ban(7, 1)
+	p := openTab(t, chromium(t), phone(), c.origin+"/?every=0.2#map=bans&key=192.0.2.7")
+	p.says("#story-verdict", "lb-1, lb-2 have it.")
+	p.says("#story-verdict", "lb-3 has another layout of the map.")
+	p.says("#story-verdict", "lb-4 has no such map.")
+	p.saysNot("No answer", "has nothing")
+	p.fits()
+	p.shoot("key-without-map")
+}

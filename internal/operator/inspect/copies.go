@@ -1,8 +1,8 @@
 package inspect
 
 import (
+	"cmp"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip"
@@ -28,33 +28,31 @@ type Lookup struct {
 func (l Lookup) Entry() *status.Entry { return l.printer().copy(l.Key, l.Own) }
 
 // Copies returns the Copy of this member, whose node ID is self, and then a Copy for each other
-// member's answer. layouts is the result of gossip.Cluster.Layouts for this map.
-func (l Lookup) Copies(self string, answers []gossip.Answer[gossip.Copy], layouts []gossip.Layout) []status.Copy {
+// member's answer.
+func (l Lookup) Copies(self string, answers []gossip.Answer[gossip.Copy], members []gossip.Member) []status.Copy {
+	alive := make(map[string]gossip.Member)
+	for _, m := range members {
+		if m.State == gossip.StateAlive {
+			alive[m.Node] = m
+		}
+	}
 	p := l.printer()
 	all := []status.Copy{{Node: self, Self: true, Entry: p.copy(l.Key, l.Own)}}
 	for _, a := range answers {
+		m := alive[a.Node]
+		_, hasMap := m.Room[l.Map]
+		hasReported := !m.LastSync.IsZero()
+		err := cmp.Or(a.Err, fits(l.Shape, a.Value))
 		c := status.Copy{Node: a.Node}
-		err := a.Err
-		if err == nil {
-			err = fits(l.Shape, a.Value)
-		}
-		for _, o := range layouts {
-			if err == nil && o.Moved != "" && slices.Contains(o.Members, a.Node) {
-				err = fmt.Errorf("its map has another layout: %s", o.Moved)
-			}
-		}
-		if err == nil {
+		switch {
+		case m.OtherLayouts[l.Map] != "":
+			c.Mismatch, c.Error = status.MismatchLayout, "its map has another layout: "+m.OtherLayouts[l.Map]
+		case err == nil:
 			c.Entry = p.copy(l.Key, a.Value)
-		} else {
+		case hasReported && !hasMap:
+			c.Mismatch, c.Error = status.MismatchMap, err.Error()
+		default:
 			c.Error = err.Error()
-		}
-		differs := slices.ContainsFunc(layouts, func(o gossip.Layout) bool {
-			return slices.Contains(o.Members, a.Node) && !slices.Contains(o.Members, self)
-		})
-		if c.Entry != nil && differs {
-			// That member declares other fields, so its times may be on another clock.
-			c.Entry.ValueAges = ""
-			c.Entry.ValueShown = ""
 		}
 		all = append(all, c)
 	}
