@@ -39,6 +39,7 @@ const copies = new Copies(now, membersEvery);
 const isStale = () => document.body.classList.contains('stale');
 
 async function look() {
+  const askedAt = performance.now();
   let latest;
   try {
     const named = route.member ? [route.member] : found()?.shown.map(m => m.node) ?? [];
@@ -65,7 +66,7 @@ async function look() {
   status.maps ??= [];
   rates.add(answered, status, metrics);
   showStatus();
-  entries.update(status);
+  entries.update(status, askedAt);
   showView();
   lookAround();
 }

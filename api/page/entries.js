@@ -12,7 +12,8 @@ export class Entries {
   #request = null; // aborts the search in progress; null while the list is not open
   #failed = false; // The last search has failed, and the next one may succeed.
   #readAt = 0;     // when #page came, by the agent's clock
-  #digest = null;  // the map's digest in the last status before that search; null until the next status
+  #start = null;   // {digest, at}: the map's digest just before that search, and when it came by performance.now
+  #outdated = false; // A status after #start has had another digest.
   #status = null;  // the last one
 
   // now returns the agent's time in ms.
@@ -20,6 +21,7 @@ export class Entries {
     this.#now = now;
     byID('search-form').addEventListener('submit', event => { event.preventDefault(); this.#submit(); });
     for (const id of ['writer', 'tombstones']) byID(id).addEventListener('change', () => this.#submit());
+    byID('refresh').addEventListener('click', () => this.#read());
   }
 
   #submit() {
@@ -49,29 +51,29 @@ export class Entries {
     return this.#read();
   }
 
-  // update takes a new status. An open list is read again after a failure, and when the agent has restarted or become ready.
-  update(status) {
+  // update takes a new status, which was requested at askedAt by performance.now. An open list is read
+  // again after a failure, and when the agent has restarted or become ready.
+  update(status, askedAt) {
     const before = this.#status ?? status;
     this.#status = status;
-    this.#digest ??= this.#currentDigest();
+    const digest = status.maps.find(m => m.name === this.#route.map)?.digest;
+    if (this.#start && askedAt > this.#start.at) this.#outdated = digest !== this.#start.digest;
     const isOtherAgent = status.started !== before.started || status.ready !== before.ready;
     if (this.#request && (this.#failed || isOtherAgent)) this.#read();
-  }
-
-  #currentDigest() {
-    return this.#status?.maps.find(m => m.name === this.#route.map)?.digest;
   }
 
   async #read() {
     this.close();
     const {map, q, writer, tombstones, after, before} = this.#route, request = this.#request = new AbortController();
-    this.#failed = false;
-    this.#digest = this.#currentDigest();
+    this.#failed = this.#outdated = false;
+    this.#start = null;
     byID('entries').setAttribute('aria-busy', 'true');
     this.#say('Searching …');
-    this.#describe(map);
     let page = null, unfilled, failure;
     try {
+      const described = await ask(mapPath(map), request.signal).then(a => a.json());
+      this.#start = {digest: described.digest, at: performance.now()};
+      write(byID('fields'), hint(described));
       const answer = await ask(`${mapPath(map)}/search?${query({q, writer, tombstones, after, before, force: '1'})}`, request.signal);
       unfilled = answer.headers.get('Mapgossip-Warning');
       page = await answer.json();
@@ -117,9 +119,9 @@ export class Entries {
 
   // draw shows the page with the ages of now.
   draw() {
-    const now = this.#now(), changed = this.#digest !== this.#currentDigest();
-    write(byID('found-age'), this.#page ? `Read at ${dated(this.#readAt, now)}${changed ? ': may be outdated' : ''}.` : '');
-    byID('found-age').className = changed ? 'note worry' : 'note';
+    const now = this.#now();
+    write(byID('found-age'), this.#page ? `Read at ${dated(this.#readAt, now)}${this.#outdated ? ': may be outdated' : ''}.` : '');
+    byID('found-age').className = this.#outdated ? 'note worry' : 'note';
     fill(byID('entries').tBodies[0], (this.#page?.entries ?? []).map(e => [
       {text: keyText(e), tone: 'mono', href: link({...this.#route, key: keyOf(e)})},
       e.deleted ? {text: 'deleted', tone: 'note'} : {text: valueText(e), tone: 'mono', title: e.value},
@@ -137,12 +139,6 @@ export class Entries {
       known.add(node);
     }
   }
-
-  // describe says what can be searched for in a map.
-  async #describe(map) {
-    const m = await ask(mapPath(map)).then(a => a.json()).catch(() => null);
-    if (m && map === this.#route.map) write(byID('fields'), hint(m));
-  }
 }
 
 function summary({entries, matches, offset}, filtered) {
@@ -155,6 +151,7 @@ function summary({entries, matches, offset}, filtered) {
 // fieldsOf returns the names of a type's fields. Those of an anonymous struct or union count as its own.
 const fieldsOf = layout => (layout?.fields ?? []).flatMap(f => f.name ? [f.name] : fieldsOf(f.layout));
 
+// hint says what can be searched for in a map.
 function hint(m) {
   const texts = [['key', m.key_layout], ['value', m.value_layout]].filter(([, l]) => fieldsOf(l).length).map(([part, l]) => `Fields of the ${part}: ${fieldsOf(l).join(', ')}.`);
   if (!m.key_layout && !m.key && !m.profile_key) texts.push("Keys are in hex, because their type is unknown. If they are addresses or ports, set the map's option key.");

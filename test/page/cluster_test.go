@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
+	"io"
 	"log/slog"
 	"net/http"
 	"net/netip"
@@ -389,4 +390,63 @@ func TestPageOfKeyWithoutMap(t *testing.T) {
 	p.saysNot("No answer", "has nothing")
 	p.fits()
 	p.shoot("key-without-map")
+}
+
+// TestPageTrustsNewList: a list is not outdated by a change that it shows.
+func TestPageTrustsNewList(t *testing.T) {
+	c := newPageCluster(t, "ipv4", bans())
+	p := c.open(screens()[0], "#map=bans")
+	p.says("#found", "The map has no entries.")
+	// The search begins before the page gets a status that has the change.
+	eval[bool](p, `fetch('/v1/maps/bans/put?key=192.0.2.1&value=0x01010101', {method: 'POST'}).then(() => document.querySelector('#search').click() ?? true)`)
+	p.says("#found", "1 entry.")
+	p.says("#maps td", "1 of 100")
+	p.saysNot("may be outdated")
+}
+
+// TestPageRefreshesInPlace: an outdated page of a list is read again, with the same position and focus.
+func TestPageRefreshesInPlace(t *testing.T) {
+	c := newPageCluster(t, "ipv4", bans())
+	for last := range byte(99) {
+		c.ban(last, 1)
+	}
+	p := c.open(phone(), "#")
+	p.says("#maps td", "99 of 100")
+	p.follow("#maps a", "bans")
+	p.follow("#next", "Next")
+	p.says("#found", "51 to 99 of 99")
+	c.put(99)
+	p.says("#found-age", "may be outdated")
+	p.says("#refresh", "Refresh")
+	p.press("#refresh")
+	p.says("#found", "51 to 100 of 100")
+	p.says("#found-age:not(.worry)", "Read at ")
+	p.until(`document.activeElement.id === 'refresh'`)
+}
+
+// press gives an element the focus, and presses Enter.
+func (p *tab) press(selector string) {
+	p.t.Helper()
+	eval[bool](p, fmt.Sprintf(`document.querySelector(%s).focus() ?? true`, oneLine(selector)))
+	p.do(chromedp.KeyEvent("\r"))
+}
+
+// post sends a command to an agent.
+func post(t *testing.T, address, body string) {
+	t.Helper()
+	answer, err := http.Post(address, "application/octet-stream", strings.NewReader(body))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer answer.Body.Close()
+	text, err := io.ReadAll(answer.Body)
+	if err != nil || answer.StatusCode != http.StatusOK {
+		t.Fatalf("POST %s: %s %s %v", address, answer.Status, text, err)
+	}
+}
+
+// put writes the address 192.0.2.last on lb-1, as 'mapgossip put' does.
+func (c *pageCluster) put(last byte) {
+	c.t.Helper()
+	post(c.t, fmt.Sprintf("%s/v1/maps/bans/put?key=192.0.2.%d&value=0x01010101", c.origin, last), "")
 }
