@@ -112,9 +112,12 @@ export class Entries {
     for (const [id, to] of Object.entries(targets)) {
       if (to) byID(id).setAttribute('href', link(to));
       else byID(id).removeAttribute('href');
+      byID(id).ariaDisabled = !to;
     }
     byID('pager').hidden = !Object.values(targets).some(Boolean);
     this.draw();
+    // The pager is below the rows, but the reader goes on at the first row.
+    if (byID('pager').contains(document.activeElement)) byID('found').scrollIntoView();
   }
 
   // draw shows the page with the ages of now.

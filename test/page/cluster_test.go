@@ -450,3 +450,38 @@ func (c *pageCluster) put(last byte) {
 	c.t.Helper()
 	post(c.t, fmt.Sprintf("%s/v1/maps/bans/put?key=192.0.2.%d&value=0x01010101", c.origin, last), "")
 }
+
+// TestPagePager: the pager follows the rows, is large enough for a finger, and keeps the focus on the last page.
+func TestPagePager(t *testing.T) {
+	large := bans()
+	large.MaxEntries = 200
+	c := newPageCluster(t, "ipv4", large)
+	for last := range byte(140) {
+		c.ban(last, 1)
+	}
+	for _, s := range []screen{screens()[0], screens()[2]} {
+		p := c.open(s, "#")
+		p.says("#maps td", "140 of 200")
+		p.follow("#maps a", "bans")
+		p.says("#found", "1 to 50 of")
+		eval[bool](p, `(document.querySelector('#entries tr:last-child a').scrollIntoView(), true)`)
+		p.press("#next")
+		p.says("#found", "51 to 100 of")
+		p.do(chromedp.KeyEvent("\r"))
+		p.says("#found", "101 to 140 of")
+		const isInSight = `(r => r.top >= 0 && r.bottom <= innerHeight + 1)(document.querySelector('%s').getBoundingClientRect())`
+		for why, expression := range map[string]string{
+			"the focus stays":            `document.activeElement.id === 'next'`,
+			"the focus is in sight":      fmt.Sprintf(isInSight, "#next"),
+			"the first row is in sight":  fmt.Sprintf(isInSight, "#entries tbody tr"),
+			"the pager follows the rows": `Boolean(document.querySelector('#entries').compareDocumentPosition(document.querySelector('#pager')) & Node.DOCUMENT_POSITION_FOLLOWING)`,
+			"a finger hits each link":    `[...document.querySelectorAll('#pager a')].every(a => a.offsetWidth >= 44 && a.offsetHeight >= 44)`,
+		} {
+			if !eval[bool](p, expression) {
+				t.Errorf("%s: not so: %s", s.name, why)
+			}
+		}
+		p.fits()
+		p.shoot("pager")
+	}
+}
