@@ -53,7 +53,7 @@ func TestRouteLevels(t *testing.T) {
 	}{
 		{"GET", "/ /healthz /readyz /fitz /metrics /v1/status /v1/overview /v1/members /v1/maps /v1/maps/flows /v1/convergence /v1/keys /v1/config", true},
 		{"GET", "/v1/maps/m/entries /debug/maps/m/entries /v1/maps/m/entries/00 /v1/maps/m/entries/00/members /v1/maps/m/entries/00/8 " +
-			"/v1/maps/m/entries/00/history /v1/maps/m/entries/00/8/history /v1/maps/m/entries/00/8/members /v1/maps/m/search /v1/maps/m/watch /v1/maps/m/diff /v1/rehearsal /v1/survey /debug/pprof/cmdline", false},
+			"/v1/maps/m/entries/00/history /v1/maps/m/entries/00/8/history /v1/maps/m/entries/00/8/members /v1/maps/m/search /v1/maps/m/watch /v1/maps/m/recent /v1/maps/m/diff /v1/rehearsal /v1/survey /debug/pprof/cmdline", false},
 		{"POST", "/v1/maps/m/scan /v1/roles/active /v1/members/a/handover /v1/sync /v1/leave /debug/leave /v1/members/a/remove /v1/clusters/a/merge", false},
 		{"POST", "/v1/maps/m/put /v1/maps/m/delete /v1/maps/m/load /v1/maps/m/undo /debug/maps/m/load", false},
 		{"POST", "/v1/keys/install /debug/keys/install /v1/keys/00/use /v1/keys/00/remove", false},

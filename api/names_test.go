@@ -56,6 +56,7 @@ func TestNames(t *testing.T) {
 		{"/v1/maps/NAME/watch?typed=1, an event", inspect.TypedChange{}},
 		{"/v1/maps/NAME/watch?present=1, the event listed", inspect.Listed{}},
 		{"/v1/maps/NAME/watch?present=1, the event lost", inspect.Lost{}},
+		{"/v1/maps/NAME/recent", Recent{}},
 		{"/v1/maps/NAME/diff, a line", node.Difference{}},
 		{"/v1/maps/NAME/diff?typed=1, a line", inspect.TypedDifference{}},
 		{"/v1/maps/NAME/search?typed=1", inspect.TypedPage{}},

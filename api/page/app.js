@@ -161,7 +161,7 @@ function navigate() {
   setLink(byID('trail-map'), route.map ?? '', link({...route, key: ''}));
   write(byID('trail-here'), {member: `member ${route.member}`, map: `map ${route.map}`, key: 'one key', cluster: ''}[view]);
   write(byID('maps-title'), view === 'map' ? `Map ${route.map}` : 'Maps');
-  live.choose(view === 'map' ? route.map : '');
+  live.choose(route.map);
   entries.close();
   copies.close();
   if (view === 'map') entries.open(route).then(shown => shown && returnToPlace());

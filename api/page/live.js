@@ -1,113 +1,97 @@
-// The changes of a map, as the agent reports them.
+// The changes of a map. The page polls for them, because a stream for each tab would use up the
+// six connections that a browser opens to one host.
 
 import {ask, isPassing, mapPath, refusal} from './agent.js';
 import {keyOf, link} from './route.js';
 import {byID, clock, count, fill, keyText, rounded, valueText, write} from './text.js';
 
-const shown = 100;   // rows
-const drawEvery = 250; // ms: a storm of changes must not stop the page
-const retryAfter = 3000; // ms, as an EventSource waits
+const mostRows = 100;
+const pollEvery = 500; // ms
 
 export class Live {
-  #source = null;
+  #run = null; // stands for one press of Follow; null while stopped
   #map = null;
-  #state = ''; // begins the note
-  #rows = [];  // changes, and gaps {gapFrom, gapTo} in which no stream was open; newest first
+  #rows = [];  // changes, and gaps {gapFrom, gapTo} in which the agent collected none; newest first
   #gaps = 0;
   #count = 0;
-  #lost = 0;
-  #timer = 0;
   #now;
 
   // now returns the agent's time in ms.
   constructor(now) {
     this.#now = now;
-    byID('follow').addEventListener('click', () => this.#source ? this.#stop('stopped') : this.#start());
+    byID('follow').addEventListener('click', () => this.#run ? this.#stop() : this.#follow());
   }
 
+  // choose takes the map of a new view. A view without a map ends the following, but keeps the rows for the way back.
   choose(map) {
     if (map === this.#map) return;
-    this.#stop('');
+    if (this.#run) this.#stop();
+    if (!map) return;
     this.#map = map;
-    this.#rows = [];
-    this.#draw();
-    write(byID('live-of'), map ? `of ${map}` : '');
+    this.#clear();
+    write(byID('live-note'), '');
+    write(byID('live-of'), `of ${map}`);
   }
 
-  #start() {
+  #clear() {
     this.#rows = [];
-    this.#count = this.#lost = this.#gaps = 0;
+    this.#count = this.#gaps = 0;
     this.#draw();
-    this.#connect();
-    this.#press('Stop', true);
+  }
+
+  async #follow() {
+    const run = {};
+    this.#setRun(run);
+    this.#clear();
     this.#note('connecting');
-  }
-
-  #connect() {
-    const source = this.#source = new EventSource(`${mapPath(this.#map)}/watch`);
-    source.addEventListener('open', () => {
-      if (this.#rows[0]?.gapFrom) this.#rows[0].gapTo = this.#now();
-      this.#note('following');
-      this.#draw();
-    });
-    source.addEventListener('change', event => this.#take(JSON.parse(event.data)));
-    source.addEventListener('error', () => {
-      if (this.#state === 'following') this.#beginGap();
-      this.#note('the agent went away; trying again');
-      if (source.readyState === EventSource.CLOSED) this.#refused(source);
-    });
-  }
-
-  // beginGap marks the end of a stream: the agent does not repeat the changes that it makes until the next one.
-  #beginGap() {
-    if (this.#rows[0]?.gapFrom) {
-      this.#rows[0].gapTo = 0;
-    } else {
-      this.#rows.unshift({gapFrom: this.#now()});
-      this.#gaps++;
+    while (run === this.#run) {
+      const {recent, error} = await ask(`${mapPath(this.#map)}/recent?after=${run.count ?? ''}`).then(a => a.json()).then(recent => ({recent}), error => ({error}));
+      if (run !== this.#run) return;
+      if (error && !isPassing(error)) {
+        this.#setRun(null);
+        return write(byID('live-note'), refusal(error));
+      }
+      if (recent) this.#take(run, recent);
+      this.#note(error ? `${error.message}; trying again` : 'following');
+      await new Promise(done => setTimeout(done, pollEvery));
     }
+  }
+
+  // take adds an answer's changes, and keeps in run where the next request goes on.
+  #take(run, {since, count, changes}) {
+    if (!run.since) { // Other tabs may have had the agent collect changes before.
+      run.count = count;
+    } else if (since !== run.since) { // The agent counts from 0 again, as after a restart.
+      this.#rows.unshift({gapFrom: run.at, gapTo: since});
+      this.#gaps++;
+      run.count = 0;
+    } else {
+      this.#rows.unshift(...changes.reverse());
+      this.#count += count - run.count;
+      run.count = count;
+    }
+    run.since = since;
+    run.at = this.#now();
+    this.#rows.splice(mostRows);
     this.#draw();
   }
 
-  // An EventSource hides the answer that refused it, so refused asks once more to learn the cause and the remedy.
-  // An EventSource also gives up at a refusal that passes, such as that of a proxy or of an agent that is starting.
-  async #refused(source) {
-    const error = await ask(source.url).then(answer => answer.body.cancel(), error => error);
-    if (source !== this.#source) return;
-    if (error && !isPassing(error)) {
-      this.#stop('');
-      write(byID('live-note'), refusal(error));
-      return;
-    }
-    if (error) this.#note(`${error.message}; trying again`);
-    setTimeout(() => source === this.#source && this.#connect(), retryAfter);
+  #stop() {
+    this.#setRun(null);
+    this.#note('stopped');
   }
 
-  #stop(why) {
-    this.#source?.close();
-    this.#source = null;
-    this.#press('Follow', false);
-    this.#note(why);
-  }
-
-  #press(text, on) {
-    write(byID('follow'), text);
-    byID('follow').setAttribute('aria-pressed', String(on));
+  #setRun(run) {
+    this.#run = run;
+    write(byID('follow'), run ? 'Stop' : 'Follow');
+    byID('follow').ariaPressed = Boolean(run);
   }
 
   #note(state) {
-    this.#state = state;
+    const shown = this.#rows.filter(row => !row.gapFrom).length;
+    const part = shown < this.#count ? `, the newest ${shown} shown` : '';
     const gaps = this.#gaps ? `, ${count(this.#gaps, 'gap')} in which changes may be missing` : '';
-    const lost = this.#lost ? `, ${this.#lost} skipped because they came too fast` : '';
-    write(byID('live-note'), state && `${state}: ${this.#count} shown${lost}${gaps}`);
-  }
-
-  #take(change) {
-    this.#count++;
-    this.#lost += change.lost;
-    this.#rows.unshift(change);
-    this.#rows.length = Math.min(this.#rows.length, shown);
-    this.#timer ||= setTimeout(() => { this.#timer = 0; this.#draw(); if (this.#source) this.#note(this.#state); }, drawEvery);
+    write(byID('live-note'), `${state}: ${count(this.#count, 'change')}${part}${gaps}`);
   }
 
   #draw() {
@@ -116,7 +100,7 @@ export class Live {
       {text: keyText(c), tone: 'mono', href: link({map: this.#map, key: keyOf(c)})},
       {text: c.deleted ? 'deleted' : valueText(c), tone: 'mono'},
       c.origin === 'remote' ? `written on ${c.node}${c.from && c.from !== c.node ? `, by way of ${c.from}` : ''}` : 'this host',
-      c.writer ? writer(c.writer) : c.origin === 'remote' ? '' : 'found by a comparison',
+      c.writer ? writer(c.writer) : '',
       // The delete of a connection has the time of its last use, so lag_ms would be its age.
       {text: c.origin === 'remote' && !c.found && !c.deleted ? rounded(c.lag_ms) : '', tone: 'number'},
     ]));
@@ -124,7 +108,7 @@ export class Live {
 }
 
 function gapRow({gapFrom, gapTo}, now) {
-  const text = `Gap: changes ${gapTo ? `until ${clock(gapTo, now)}` : 'since then'} are missing here, because the agent was away.`;
+  const text = `Gap: changes until ${clock(gapTo, now)} are missing here, because the agent did not collect them.`;
   return [clock(gapFrom, now), {text, tone: 'long worry'}, '', '', '', ''];
 }
 

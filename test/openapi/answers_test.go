@@ -197,7 +197,7 @@ func checkMembers(t *testing.T, c *checker) {
 		"POST "+m+"/scan", "POST /v1/sync",
 		"GET /healthz", "GET /readyz?rollout", "GET /fitz", "GET /metrics", "GET /v1/status?within=1s&flush=true", "GET /v1/members", "GET /v1/maps", "GET /v1/config",
 		"GET /v1/convergence", "GET /v1/convergence?rows=0&member="+other, "GET /v1/overview", "GET /v1/rehearsal", "GET /v1/survey?member="+other+"&pin="+maps[0].Target,
-		"GET "+m, "GET "+m+"/entries?tombstones=1", "GET "+m+"/entries?tombstones=1&typed=1", "GET "+m+"/search?limit=1",
+		"GET "+m, "GET "+m+"/entries?tombstones=1", "GET "+m+"/entries?tombstones=1&typed=1", "GET "+m+"/search?limit=1", "GET "+m+"/recent?after=0",
 		"GET "+m+"/entries?array=1", "GET "+m+"/entries?array=1&typed=1", "GET "+m+"/search?typed=1", "POST "+m+`/load?delete=1 [{"key": 6}]`,
 		"GET "+m+"/entries/"+key, "GET "+m+"/entries/"+key+"?typed=1", "GET "+m+"/entries/"+key+"/members",
 		"GET "+m+"/entries/"+key+"/0xffffffffffffffff?typed=1", "GET "+m+"/entries/"+key+"/0xffffffffffffffff/members", "GET "+m+"/entries/"+key+"/0xffffffffffffffff/history")

@@ -158,6 +158,8 @@ func operations() map[string]operation {
 		"/v1/maps/{name}/watch": {id: "watch", warns: true, summary: "Server-sent events: change (Change, TypedChange), and end (Error). With present, also entry (Entry, TypedEntry), listed (Listed) and lost (Lost)." + warnsUnfilled,
 			query:  []parameter{typed, times, keys, {"present", boolean, "Begin with the present entries."}},
 			answer: content{eventsType: {node.Change{}, inspect.TypedChange{}, node.Entry{}, inspect.TypedEntry{}, inspect.Listed{}, inspect.Lost{}, api.Error{}}}},
+		"/v1/maps/{name}/recent": {id: "getRecentChanges", summary: "The newest 100 changes, for the page. The agent collects them from the first request until none has come for 90 s. A program that needs every change uses watch.",
+			query: []parameter{{"after", number, "The member count of an earlier answer with the same since."}}, answer: object(api.Recent{})},
 		"/v1/maps/{name}/diff": {id: "diff", summary: "The keys of which another member has something else.",
 			query:  []parameter{{"member", required, "The other member."}, typed, times, array, keys},
 			answer: content{jsonType: {[]node.Difference{}, []inspect.TypedDifference{}}, linesType: {node.Difference{}, inspect.TypedDifference{}, api.Error{}}}},

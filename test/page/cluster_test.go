@@ -206,39 +206,6 @@ func TestPageOfOtherLayout(t *testing.T) {
 	p.matrixIs("·|= equal|≠ layout;= equal|·|≠ layout;≠ layout|≠ layout|·")
 }
 
-// TestPageFollowsAcrossGap: Follow marks the time without a stream, and outlasts the refusals of a proxy.
-func TestPageFollowsAcrossGap(t *testing.T) {
-	c := newPageCluster(t, "ipv4", bans())
-	p := c.open(screens()[0], "#map=bans")
-	// A stream begins a moment before the agent reports changes to it.
-	banUntilShown := func(last byte) {
-		t.Helper()
-		p.says("#live-note", "following")
-		for value, end := byte(1), time.Now().Add(patience); !slices.Contains(p.text("#live th + td"), fmt.Sprintf("192.0.2.%d", last)); value++ {
-			if time.Now().After(end) {
-				t.Fatal("Follow shows no change")
-			}
-			c.ban(last, value)
-			time.Sleep(300 * time.Millisecond)
-		}
-	}
-	p.says("#live-of", "of bans")
-	p.do(chromedp.Click(chromedp.CSS("#follow")))
-	banUntilShown(1)
-	c.hangUp()
-	p.says("#live td", "Gap: changes since then are missing")
-	c.ban(2, 1)
-	refuse := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusBadGateway) })
-	_, stopProxy := serveHandler(t, refuse, strings.TrimPrefix(c.origin, "http://"))
-	p.says("#live-note", "502 Bad Gateway; trying again")
-	stopProxy()
-	c.serveAgain()
-	banUntilShown(3)
-	p.says("#live td", "Gap: changes until ")
-	p.says("#live-note", "1 gap in which changes may be missing")
-	p.shoot("gap")
-}
-
 // TestPageRecoversViews: a map and a key that are opened while the agent is away appear when it is back.
 func TestPageRecoversViews(t *testing.T) {
 	c := newPageCluster(t, "ipv4", bans())

@@ -57,7 +57,7 @@ func sickFake() *agentFake {
 	found := entryOf("lb-2", "0304", time.Second) // found late, and yet older than any change
 	found.Found, found.Logical = true, 2357843295
 	a.held["flows/found"] = []node.Copy{{Node: "lb-1", Self: true, Entry: &newest}, {Node: "lb-2", Entry: &found}}
-	a.follow = []node.Change{{Entry: gone, Origin: node.OriginRemote, From: "lb-2", LagMS: 40000, Lost: 7}, {Entry: newest, Origin: node.OriginRemote, From: "lb-2", LagMS: 3.25}}
+	a.follow = []node.Change{{Entry: gone, Origin: node.OriginRemote, From: "lb-2", LagMS: 40000}, {Entry: newest, Origin: node.OriginRemote, From: "lb-2", LagMS: 3.25}}
 	for _, w := range []*node.Writer{
 		{Source: "syscall", PID: 4711, Process: "bpftool", CPU: 3}, {Source: "interrupt", PID: 12, Process: "ksoftirqd/0", CPU: 0}, {Source: "program", PID: 815, Process: "nginx", CPU: 1}, nil,
 	} {

@@ -45,8 +45,8 @@ func TestPage(t *testing.T) {
 			p.says("#matrix", "≠ differs")
 			p.says("#matrix td", "down")
 			p.do(chromedp.Click(chromedp.CSS("#follow")))
-			p.says("#live-note", "following: 6 shown, 7 skipped because they came too fast")
-			for _, want := range []string{"bpftool (4711), CPU 3", "program in an interrupt, CPU 0", "program run by nginx (815), CPU 1", "found by a comparison", "written on lb-4, by way of lb-2", "3.3ms"} {
+			p.says("#live-note", "following: 6 changes")
+			for _, want := range []string{"bpftool (4711), CPU 3", "program in an interrupt, CPU 0", "program run by nginx (815), CPU 1", "written on lb-4, by way of lb-2", "3.3ms"} {
 				p.says("#live td", want)
 			}
 			if cells := p.text("#live td"); slices.Contains(cells, "40s") {

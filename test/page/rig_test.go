@@ -106,13 +106,16 @@ func (a *agentFake) handler() http.Handler {
 	mux.HandleFunc("/v1/maps/{map}/entries/{key}/history", func(w http.ResponseWriter, _ *http.Request) {
 		answer(w, http.StatusOK, node.History{Begins: fake.Now().Add(-time.Hour), Entries: append([]node.Entry{}, a.past...)})
 	})
-	mux.HandleFunc("/v1/maps/{map}/watch", func(w http.ResponseWriter, r *http.Request) {
-		w.Header().Set("Content-Type", "text/event-stream")
-		for _, c := range a.follow {
-			fmt.Fprintf(w, "event: change\ndata: %s\n\n", oneLine(c))
+	mux.HandleFunc("/v1/maps/{map}/recent", func(w http.ResponseWriter, r *http.Request) {
+		recent := api.Recent{Since: fake.Now(), Changes: []node.Change{}}
+		after := r.URL.Query().Get("after")
+		if after != "" { // The changes happen after the first request.
+			recent.Count = uint64(len(a.follow))
 		}
-		w.(http.Flusher).Flush()
-		<-r.Context().Done()
+		if after == "0" {
+			recent.Changes = a.follow
+		}
+		answer(w, http.StatusOK, recent)
 	})
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Date", a.now().Format(http.TimeFormat))
