@@ -71,6 +71,7 @@ function sentences(held, versions, without, now) {
   if (versions.length > 0 && without.length > 0) texts.push(`${named(without, held)} ${without.length === 1 ? 'has' : 'have'} nothing.`);
   tell(h => h.failure === 'other layout', (names, one) => `${names} ${one ? 'has' : 'have'} another layout of the map.`);
   tell(h => h.failure === 'no such map', (names, one) => `${names} ${one ? 'has' : 'have'} no such map.`);
+  tell(h => h.failure === 'held back', (names, one) => `${names} ${one ? 'holds' : 'hold'} the map back.`);
   tell(h => h.failure === 'no answer', names => `No answer from ${names}.`);
   tell(h => h.failure === 'down', (names, one) => `${names} ${one ? 'is' : 'are'} down.`);
   list(byID('story-verdict'), texts);

@@ -72,8 +72,7 @@ type Copy struct {
 	Error string `json:"error"` // Error says why the member gave no usable answer.
 	Entry *Entry `json:"entry"` // Entry is nil if the member does not have the key.
 
-	// Mismatch is MismatchMap or MismatchLayout if that is the cause of Error. Such a member exchanges
-	// no entries of the map with this member.
+	// Mismatch is set if the cause of Error is that the two members exchange no entries of the map.
 	Mismatch string `json:"mismatch,omitempty"`
 }
 
@@ -81,6 +80,7 @@ type Copy struct {
 const (
 	MismatchMap    = "no such map"
 	MismatchLayout = "other layout"
+	MismatchHeld   = "held back"
 )
 
 // Difference is a key for which two members have different entries, or whose entry is missing from

@@ -349,11 +349,12 @@ func TestPageOfKeyWithoutMap(t *testing.T) {
 	other.Target = "/sys/fs/bpf/other"
 	host.AddMap(other)
 	runNode(t, c.network, 4, host, node.MapConfig{Name: "other", Target: other.Target})
+	runNode(t, c.network, 5, kernel.NewKernel(nil), node.MapConfig{Name: "bans", Target: "/sys/fs/bpf/bans"}) // Its pin is missing.
 	c.ban(7, 1)
 	p := openTab(t, chromium(t), phone(), c.origin+"/?every=0.2#map=bans&key=192.0.2.7")
 	p.says("#story-verdict", "lb-1, lb-2 have it.")
 	p.says("#story-verdict", "lb-3 has another layout of the map.")
-	p.says("#story-verdict", "lb-4 has no such map.")
+	p.says("#story-verdict", "lb-4, lb-5 have no such map.")
 	p.saysNot("No answer", "has nothing")
 	p.fits()
 	p.shoot("key-without-map")

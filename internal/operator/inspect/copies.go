@@ -3,6 +3,7 @@ package inspect
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip"
@@ -49,6 +50,8 @@ func (l Lookup) Copies(self string, answers []gossip.Answer[gossip.Copy], member
 			c.Mismatch, c.Error = status.MismatchLayout, "its map has another layout: "+m.OtherLayouts[l.Map]
 		case err == nil:
 			c.Entry = p.copy(l.Key, a.Value)
+		case slices.Contains(m.HeldBack, l.Map):
+			c.Mismatch, c.Error = status.MismatchHeld, err.Error()
 		case hasReported && !hasMap:
 			c.Mismatch, c.Error = status.MismatchMap, err.Error()
 		default:
