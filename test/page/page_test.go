@@ -452,7 +452,7 @@ func TestPageOfFiveThousand(t *testing.T) {
 
 	eval[string](p, `location.hash = '#map=flows&key=1'`)
 	p.says("#story-verdict", "only when you press the button")
-	p.says("#history-note", "This member's history begins at 11:00:00. It has no entry for this key.")
+	p.says("#history-note", "This member's history begins at 11:00:00.")
 	if asked := a.mostAsked(); asked == 0 || asked > 16 {
 		t.Errorf("the page has asked %d members at once", asked)
 	}

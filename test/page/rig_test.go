@@ -84,7 +84,9 @@ func (a *agentFake) handler() http.Handler {
 		answer(w, http.StatusOK, api.Views{Members: a.views})
 	})
 	mux.HandleFunc("/metrics", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, a.metrics()) })
-	mux.HandleFunc("/v1/maps/{map}", func(w http.ResponseWriter, _ *http.Request) { answer(w, http.StatusOK, api.Map{}) })
+	mux.HandleFunc("/v1/maps/{map}", func(w http.ResponseWriter, _ *http.Request) {
+		answer(w, http.StatusOK, api.Map{MapStatus: node.MapStatus{Digest: a.status.Maps[0].Digest}})
+	})
 	mux.HandleFunc("/v1/maps/{map}/search", func(w http.ResponseWriter, _ *http.Request) {
 		page := a.page
 		page.Entries = append([]node.Entry{}, page.Entries...)
