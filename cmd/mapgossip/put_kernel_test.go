@@ -125,7 +125,7 @@ func TestWritesTakeTimesInWords(t *testing.T) {
 		}
 	}
 
-	a.run("put", "rules", "dst_port=443", "until=2100-01-31T12:00:00Z")
+	a.run("put", "rules", "dst_port=443", "action=0", "until=2100-01-31T12:00:00Z")
 	was := a.https()
 	entry := a.request("entries/dst_port=443?typed=1&times=rfc3339", "")
 	if strings.Count(entry, `"until": "2100-01-31T12:00:00Z"`) != 2 {
