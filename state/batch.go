@@ -62,6 +62,10 @@ func (b *Batch) MemoryBytes() int {
 func (d *Dir) AppendBatch(b *Batch) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	d.appendBatchLocked(b)
+}
+
+func (d *Dir) appendBatchLocked(b *Batch) {
 	data := b.data
 	for _, r := range b.records {
 		if r.kind == kindMeta {

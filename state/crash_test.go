@@ -11,7 +11,9 @@ import (
 )
 
 // TestKillAnywhere kills the process at each operation on the directory.
-func TestKillAnywhere(t *testing.T) {
+func TestKillAnywhere(t *testing.T) { withEachTail(t, killAnywhere) }
+
+func killAnywhere(t *testing.T, newMember func(testing.TB) *member) {
 	for n := 0; ; n++ {
 		m := newMember(t)
 		m.disk.KillAfter(n)
@@ -30,26 +32,22 @@ func TestKillAnywhere(t *testing.T) {
 			t.Fatalf("kill after %d operations: %v", n, err)
 		}
 		m.disk.Kill()
+		killed := m.clone()
 		saved, err := m.open()
-		if err != nil {
-			t.Fatalf("kill after %d operations: %v", n, err)
+		if err != nil || m.whole != (m.tail != nil) {
+			t.Fatalf("kill after %d operations: %v, the tail is whole: %t", n, err, m.whole)
 		}
 		if m.matches(saved, m.flushed, len(m.writes)) < 0 {
 			t.Fatalf("kill after %d operations: loaded %v, flushed %v\n%s", n, pictureOf(saved), picture(m.writes[:m.flushed]), m.logged)
 		}
 		// Kill it again during the next start.
-		for k := 0; k < 12; k++ {
-			files := fakefs.New()
-			for name, b := range m.disk.Files() {
-				files.Put(name, b)
-			}
-			again := *m
-			again.disk = files
-			files.KillAfter(k)
+		for k := 0; k < 20; k++ {
+			again := killed.clone()
+			again.disk.KillAfter(k)
 			again.open()
-			files.Kill()
+			again.disk.Kill()
 			saved, err := again.open()
-			if err != nil || again.matches(saved, m.flushed, len(m.writes)) < 0 {
+			if err != nil || again.whole != m.whole || again.matches(saved, m.flushed, len(m.writes)) < 0 {
 				t.Fatalf("kill after %d operations, then %d: %v, loaded %v", n, k, err, pictureOf(saved))
 			}
 		}
@@ -57,7 +55,9 @@ func TestKillAnywhere(t *testing.T) {
 }
 
 // TestPowerCutAnywhere does the same, and also loses what was not synced.
-func TestPowerCutAnywhere(t *testing.T) {
+func TestPowerCutAnywhere(t *testing.T) { withEachTail(t, powerCutAnywhere) }
+
+func powerCutAnywhere(t *testing.T, newMember func(testing.TB) *member) {
 	for n := 0; ; n++ {
 		done := false
 		for seed := range seed.Range(30) {
@@ -70,7 +70,7 @@ func TestPowerCutAnywhere(t *testing.T) {
 			if done = err == nil; done {
 				break
 			}
-			m.disk.PowerCut(rand.New(rand.NewPCG(seed, 0)))
+			m.powerCut(rand.New(rand.NewPCG(seed, 0)))
 			saved, err := m.open()
 			if err != nil {
 				t.Fatalf("cut after %d operations, seed %d: %v", n, seed, err)
@@ -87,7 +87,9 @@ func TestPowerCutAnywhere(t *testing.T) {
 
 // TestDiskFullAnywhere gives the disk room for any number of bytes, and kills
 // after each step.
-func TestDiskFullAnywhere(t *testing.T) {
+func TestDiskFullAnywhere(t *testing.T) { withEachTail(t, diskFullAnywhere) }
+
+func diskFullAnywhere(t *testing.T, newMember func(testing.TB) *member) {
 	for limit := 0; ; limit++ {
 		m := newMember(t)
 		m.disk.Limit(limit)
@@ -99,11 +101,7 @@ func TestDiskFullAnywhere(t *testing.T) {
 		check := func() {
 			t.Helper()
 			failed = failed || m.dir.Broken() != nil
-			next := *m
-			next.disk = fakefs.New()
-			for name, b := range m.disk.Files() {
-				next.disk.Put(name, b)
-			}
+			next := m.clone()
 			saved, err := next.open()
 			if err != nil {
 				t.Fatalf("limit %d: %v", limit, err)
@@ -164,7 +162,9 @@ func TestDiskFullAnywhere(t *testing.T) {
 
 // TestKillWhileBreaking fills the disk and kills at each operation with which
 // the Dir then removes its files.
-func TestKillWhileBreaking(t *testing.T) {
+func TestKillWhileBreaking(t *testing.T) { withEachTail(t, killWhileBreaking) }
+
+func killWhileBreaking(t *testing.T, newMember func(testing.TB) *member) {
 	for n := 0; n < 12; n++ {
 		m := newMember(t)
 		reopen(t, m)
@@ -181,7 +181,7 @@ func TestKillWhileBreaking(t *testing.T) {
 		m.append("m", "k5", "v5", false)
 		m.disk.Limit(m.disk.Used() + 1)
 		m.disk.KillAfter(n)
-		if err := m.flush(); err == nil {
+		if err := m.write(); err == nil {
 			t.Fatal("the disk is not full")
 		}
 		m.disk.Kill()

@@ -33,6 +33,7 @@ type Dir struct {
 
 	mu       mutex
 	out      writer     // for the current journal, not written yet
+	tail     Tail       // has the stashed part of out; nil if the Dir has no Tail
 	journals []*journal // not all synced, oldest first, the current one last; empty if nothing is kept
 	meta     []byte     // the latest one
 	next     uint64     // generation of the next journal
@@ -53,6 +54,15 @@ type mutex chan struct{}
 
 func (m mutex) Lock()   { m <- struct{}{} }
 func (m mutex) Unlock() { <-m }
+
+func (m mutex) TryLock() bool {
+	select {
+	case m <- struct{}{}:
+		return true
+	default:
+		return false
+	}
+}
 
 func lockDir(fs FS, id Identity, log *slog.Logger) (*Dir, error) {
 	unlock, err := fs.Lock()
@@ -80,9 +90,19 @@ func Open(fs FS, id Identity, log *slog.Logger) (*Dir, *Saved, error) {
 
 // OpenChecked is Open with checks of the saved state.
 func OpenChecked(fs FS, id Identity, log *slog.Logger, checks Checks) (*Dir, *Saved, error) {
+	return Tail(nil).Open(fs, id, log, checks)
+}
+
+// Open is OpenChecked, but first appends to the journal what a killed process has left in the Tail.
+// If the state is whole then, the Dir uses the Tail; see [Dir.HasTail]. Otherwise the Tail is new or
+// outdated, or the disk has failed, and the state may lack stashed records.
+func (t Tail) Open(fs FS, id Identity, log *slog.Logger, checks Checks) (*Dir, *Saved, error) {
 	d, err := lockDir(fs, id, log)
 	if err != nil {
 		return nil, nil, fmt.Errorf("open state: %w", err)
+	}
+	if t != nil && t.replay(fs) {
+		d.tail = t
 	}
 	l := loader{fs: fs, id: id, log: log, saved: newSaved()}
 	d.journals, err = l.loadChecked(checks)
@@ -244,6 +264,7 @@ func (d *Dir) writeLocked() {
 		return
 	}
 	j.size += int64(n)
+	d.tail.reset(d.next-1, 0)
 	d.journalBytes += int64(n)
 }
 
@@ -287,6 +308,7 @@ func (d *Dir) Close() error {
 		errs = append(errs, j.file.Close())
 	}
 	d.journals = nil
+	d.tail = nil
 	errs = append(errs, d.unlock())
 	return errors.Join(errs...)
 }

@@ -16,14 +16,17 @@
 //	a file is damaged otherwise    all up to some point, or none; a log line says so
 //	the disk is full or fails      none, until a Commit succeeds
 //
+// [Dir.Stash] is a Flush into a [Tail], which needs no system call. Stashed entries survive a kill
+// if the next process passes that Tail to [Tail.Open]. They reach the disk with the next Flush.
+//
 // Start reading at [Open] and [Dir.Append].
 //
 // # Files
 //
 // The state is a series of generations, numbered from 1. Generation N has a
 // journal, N.journal, and may have a snapshot, N.snapshot, of what there was
-// when the journal began. An entry goes to the journal before it goes to the
-// kernel, so kill -9 loses nothing that the kernel has. [Dir.Begin] starts a
+// when the journal began. An entry goes to the journal or its Tail before it goes
+// to the kernel, so kill -9 loses nothing that the kernel has. [Dir.Begin] starts a
 // new generation while entries keep changing. [Snapshot.Commit] completes its
 // snapshot and removes the older generations. [Open] reads the newest complete
 // snapshot and all journals from there on. It then starts a new journal: no

@@ -24,6 +24,7 @@ func (d *Dir) rotateLocked(from byte) error {
 		j := d.journals[len(d.journals)-1]
 		h.from, h.previous, h.length = fromJournal, j.generation, uint64(j.size)
 	}
+	d.tail.reset(d.next, 0) // The current journal has all frames.
 	d.next++
 	file, err := d.fs.Create(name)
 	if err != nil {
@@ -55,6 +56,7 @@ func (d *Dir) rotateLocked(from byte) error {
 // start must not find a state that could not follow.
 func (d *Dir) breakLocked(err error) {
 	d.keepBelow = 0
+	d.tail = nil // Its frames stay, in case the files cannot be removed.
 	d.broken = fmt.Errorf("keep state: %w; make room or repair the disk: until then nothing survives a restart", err)
 	if err := d.dropLocked(); err != nil {
 		d.broken = fmt.Errorf("%w; what is in the state directory is outdated and cannot be removed (%w): remove it before the next start", d.broken, err)

@@ -11,7 +11,9 @@ import (
 
 // TestRandomCrashes compares any order of calls, kills, power cuts and full
 // disks with a list of what was written.
-func TestRandomCrashes(t *testing.T) {
+func TestRandomCrashes(t *testing.T) { withEachTail(t, randomCrashes) }
+
+func randomCrashes(t *testing.T, newMember func(testing.TB) *member) {
 	rapid.Check(t, func(t *rapid.T) {
 		m := newMember(nil)
 		if _, err := m.open(); err != nil {
@@ -31,6 +33,9 @@ func TestRandomCrashes(t *testing.T) {
 			}
 			if broken != nil {
 				m.writes, low = nil, 0
+			}
+			if full && m.tail != nil && !m.whole { // The disk has no room for the frames of the tail.
+				low = min(low, m.synced)
 			}
 			n := m.matches(saved, low, len(m.writes))
 			if n < 0 {
@@ -66,7 +71,7 @@ func TestRandomCrashes(t *testing.T) {
 				reopen(m.flushed)
 			},
 			"power cut": func(t *rapid.T) {
-				m.disk.PowerCut(rand.New(rand.NewPCG(rapid.Uint64().Draw(t, "dice"), 0)))
+				m.powerCut(rand.New(rand.NewPCG(rapid.Uint64().Draw(t, "dice"), 0)))
 				reopen(m.synced)
 			},
 			"full": func(t *rapid.T) {

@@ -63,6 +63,8 @@ type member struct {
 	dir      *state.Dir
 	snapshot *state.Snapshot
 	toAdd    []string
+	tail     state.Tail // With a tail, flush stashes if it can.
+	whole    bool       // whole means that the last open has found the tail whole.
 
 	writes          []write
 	flushed, synced int // how many of the writes
@@ -73,9 +75,44 @@ func newMember(t testing.TB) *member {
 	return &member{t: t, disk: fakefs.New(), logged: &bytes.Buffer{}}
 }
 
+// withEachTail runs a test without a Tail, with a Tail that is often full, and with a usual one.
+func withEachTail(t *testing.T, test func(t *testing.T, newMember func(testing.TB) *member)) {
+	for _, size := range []int{0, 128, state.TailBytes} {
+		t.Run(fmt.Sprintf("tail=%d", size), func(t *testing.T) {
+			test(t, func(t testing.TB) *member {
+				m := newMember(t)
+				if size > 0 {
+					m.tail = make(state.Tail, size)
+				}
+				return m
+			})
+		})
+	}
+}
+
+// clone returns a member with copies of the files and of the tail, as a kill leaves them.
+func (m *member) clone() *member {
+	c := *m
+	c.disk = fakefs.New()
+	for name, b := range m.disk.Files() {
+		c.disk.Put(name, b)
+	}
+	c.tail = slices.Clone(m.tail)
+	return &c
+}
+
+func (m *member) powerCut(dice fakefs.Dice) {
+	m.disk.PowerCut(dice)
+	clear(m.tail)
+}
+
 func (m *member) open() (*state.Saved, error) {
-	dir, saved, err := state.Open(m.disk.Mount(), identity, slog.New(slog.NewTextHandler(m.logged, nil)))
+	dir, saved, err := m.tail.Open(m.disk.Mount(), identity, slog.New(slog.NewTextHandler(m.logged, nil)), state.Checks{})
 	m.dir, m.snapshot = dir, nil
+	if err == nil {
+		m.whole = dir.HasTail()
+		dir.UseTail(m.tail)
+	}
 	return saved, err
 }
 
@@ -95,6 +132,15 @@ func (m *member) meta(blob string) {
 }
 
 func (m *member) flush() error {
+	if m.dir.Stash(new(state.Batch)) {
+		m.flushed = len(m.writes)
+		return nil
+	}
+	return m.write()
+}
+
+// write is a flush to the disk.
+func (m *member) write() error {
 	n := len(m.writes)
 	err := m.dir.Flush()
 	if err == nil && m.dir.Broken() == nil {
@@ -104,6 +150,11 @@ func (m *member) flush() error {
 }
 
 func (m *member) sync() error {
+	if m.tail != nil {
+		if err := m.write(); err != nil {
+			return err
+		}
+	}
 	n := m.flushed
 	err := m.dir.Sync()
 	if err == nil && m.dir.Broken() == nil {
@@ -147,6 +198,7 @@ func (m *member) commit() error {
 	m.snapshot = nil
 	if err == nil {
 		m.flushed, m.synced = n, n
+		m.dir.UseTail(m.tail)
 	}
 	return err
 }
