@@ -66,6 +66,7 @@ func (o ownObjects) hasMap(m Listed, pins []string, agents map[uint32]bool) bool
 }
 
 func isOwnPin(path string) bool {
-	_, _, _, isNotes := parseNotes(filepath.Base(path))
-	return isNotes || capture.IsPin(path)
+	name := filepath.Base(path)
+	_, _, _, isNotes := parseNotes(name)
+	return isNotes || strings.HasPrefix(name, memoryPinPrefix) || capture.IsPin(path)
 }

@@ -30,6 +30,7 @@ func TestOwnMaps(t *testing.T) {
 		"a capture's map":          {Listed{Name: "counters", Processes: []User{agent}}, nil, true},
 		"a probe":                  {Listed{Name: "mapgossip_rcu"}, nil, true},
 		"a pinned ledger":          {Listed{Name: "ledger"}, []string{"/sys/fs/bpf/x/capture_unfinished/ledger"}, true},
+		"pinned memory":            {Listed{Name: "mapgossip_tail"}, []string{"/sys/fs/bpf/mapgossip/state_tail_01"}, true},
 		"a program's namesake":     {Listed{Name: "counters", Programs: []User{{ID: 9}}, Processes: []User{agent}}, nil, false},
 		"a pinned namesake":        {Listed{Name: "counters", Processes: []User{agent}}, []string{"/sys/fs/bpf/counters"}, false},
 		"a loader's namesake":      {Listed{Name: "counters", Processes: []User{agent, loader}}, nil, false},
