@@ -7,9 +7,11 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"github.com/mapgossip/mapgossip/internal/bpf/code"
 	"github.com/mapgossip/mapgossip/internal/bpf/layout"
+	"github.com/mapgossip/mapgossip/internal/disk"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 	"github.com/mapgossip/mapgossip/node"
@@ -31,6 +33,9 @@ type mortalHost struct {
 	options node.MapOptions
 	removed bool // removed means that the configuration lacks the map.
 	retired bool // retired means that the host has left the cluster, so no agent starts.
+
+	hasTail bool       // hasTail means that agents save into pinned memory.
+	tail    state.Tail // tail is that memory, or nil while it has no pin.
 
 	agent     *mortalAgent // agent is nil while none runs.
 	points    atomic.Int64 // points counts the kill points that the host's agents have passed.
@@ -112,7 +117,13 @@ func (h *mortalHost) boot() {
 	h.Kernel.Close()
 	h.Kernel = fake.NewKernel(nil)
 	h.Kernel.AddMap(mapwatch.Shape{Target: sparePin})
-	_ = h.Disk.Mount().SetMark("") // The mark is in the BPF file system. A new Mount cannot fail.
+	h.loseOwnPins()
+}
+
+// loseOwnPins removes what agents keep of their state in the BPF file system.
+func (h *mortalHost) loseOwnPins() {
+	h.tail = nil
+	_ = h.Disk.Mount().SetMark("") // A new Mount cannot fail.
 }
 
 // pin pins an empty map, and loads its program.
@@ -185,9 +196,13 @@ func (a *mortalAgent) isDead() bool { return a.dead.Load() }
 // die is kill -9. The network and the disk first only hang, so that no goroutine of the agent can
 // react to the failure of one part through another part.
 func (a *mortalAgent) die() {
+	if a.host.hasTail {
+		time.Sleep(time.Nanosecond) // A tail cannot hang, so all other goroutines must be idle.
+	}
 	if a.dead.Swap(true) {
 		return
 	}
+	a.host.tail = copyTail(a.host.tail) // The dead agent's goroutines go on writing the original.
 	disk := a.host.Disk
 	disk.Stall()
 	a.host.Rig.Net.Kill(a.host.Config.Bind.String())
@@ -195,6 +210,20 @@ func (a *mortalAgent) die() {
 	disk.Kill()
 	disk.Resume()
 	a.end()
+}
+
+// copyTail copies the tail of an idle agent. The race detector does not know that it is idle.
+//
+//go:norace
+func copyTail(tail state.Tail) state.Tail {
+	if tail == nil {
+		return nil
+	}
+	copied := make(state.Tail, len(tail))
+	for i := range tail {
+		copied[i] = tail[i]
+	}
+	return copied
 }
 
 func (a *mortalAgent) passKillPoint() {
@@ -235,6 +264,23 @@ func (k mortalKernel) Watch(maps []mapwatch.Map, o mapwatch.Options) (mapwatch.W
 type mortalDisk struct {
 	*fakefs.Mount
 	agent *mortalAgent
+}
+
+// Tail stands in for the pinned memory.
+func (d mortalDisk) Tail() disk.Tail {
+	h := d.agent.host
+	if !h.hasTail {
+		return disk.Tail{}
+	}
+	if h.tail == nil {
+		h.tail = make(state.Tail, state.TailBytes)
+	}
+	return disk.Tail{Memory: h.tail, Release: func(remove bool) error {
+		if remove && !d.agent.isDead() {
+			h.tail = nil
+		}
+		return nil
+	}}
 }
 
 func (d mortalDisk) Create(name string) (state.File, error) {

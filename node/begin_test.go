@@ -86,7 +86,9 @@ func TestKillInFirstStartLosesNoKey(t *testing.T) {
 	need.Long(t)
 	s := newBeginStory(testseed.Base(), "reinstall", "reinstall")
 	s.order = []int{0}
-	s.run(t, false, 0).repeatWithEachKill(t)
+	for _, s.hasTail = range []bool{false, true} {
+		s.run(t, false, 0).repeatWithEachKill(t)
+	}
 }
 
 // wayToBegin makes the subject's map begin anew. If the way leaves the subject different from the
@@ -104,6 +106,12 @@ var waysToBegin = []wayToBegin{
 	}},
 	{name: "kill", begin: func(r *beginRun, _ string) {
 		r.subject.kill()
+		r.work()
+		r.subject.start()
+	}},
+	{name: "lost-tail", begin: func(r *beginRun, _ string) {
+		r.subject.kill()
+		r.subject.loseOwnPins()
 		r.work()
 		r.subject.start()
 	}},
@@ -215,6 +223,8 @@ type beginStory struct {
 	holdLine string // holdLine is the kind of field that ends a hold.
 	hurried  uint   // hurried has a bit for each pause that is too short for the hosts to settle.
 	haste    time.Duration
+	// hasTail lets the agents save into pinned memory. Without it, each save has its kill points.
+	hasTail bool
 }
 
 func newBeginStory(seed uint64, first, second string) beginStory {
@@ -242,6 +252,7 @@ func newBeginStory(seed uint64, first, second string) beginStory {
 	s.holdLine = oneOf(dice, "same", "local", "time")
 	s.hurried = dice.Uint()
 	s.haste = oneOf(dice, 0, 300*time.Millisecond, 1100*time.Millisecond)
+	s.hasTail = oneOf(dice, false, true) || has("lost-tail")
 	return s
 }
 
@@ -331,7 +342,7 @@ func (r *beginRun) repeatWithEachKill(t *testing.T) {
 }
 
 func (r *beginRun) String() string {
-	return fmt.Sprintf("%s, %s, count up: %t\n%s", r.mapType, r.capture, r.counts, strings.Join(r.steps, "\n"))
+	return fmt.Sprintf("%s, %s, count up: %t, tail: %t\n%s", r.mapType, r.capture, r.counts, r.hasTail, strings.Join(r.steps, "\n"))
 }
 
 func (r *beginRun) note(format string, args ...any) {
@@ -361,6 +372,7 @@ func (r *beginRun) awaitKeys(n int) {
 func (r *beginRun) startHost(rig *nodetest.Rig, i int, name string) *mortalHost {
 	h := &mortalHost{Host: rig.PrepareHost(i), members: []string{"tenant", "hits", "first", "second"}}
 	h.random = rand.New(rand.NewPCG(r.seed, uint64(i)))
+	h.hasTail = r.hasTail
 	h.shape = mapwatch.Shape{Type: r.mapType, KeyBytes: 4, MaxEntries: 8 * sharedKeys}
 	if h.shape.Evicts() {
 		h.shape.EvictsFrom = h.shape.MaxEntries // No story has that many keys.
@@ -466,7 +478,7 @@ func (r *beginRun) work() {
 	r.unseen[changed] = r.subject.elements()[changed]
 	r.racy[changed] = r.racy[changed] || (r.subject.removed && r.removedEarly)
 	// An outdated state proves nothing at the end of a hold, but a restart also has the pinned records.
-	if r.hasStalledDisk() && r.capture == "pinned hooks" && len(r.subject.clocks) > 0 {
+	if r.hasOutdatedState() && r.capture == "pinned hooks" && len(r.subject.clocks) > 0 {
 		r.racy[deleted] = true
 		r.racy[changed] = true
 	}
@@ -679,11 +691,12 @@ func (r *beginRun) awaitSync() {
 // mistakesDeletes reports whether the subject takes deletes for evictions, and says so. An outdated
 // state cannot prove that an LRU map has evicted nothing.
 func (r *beginRun) mistakesDeletes() bool {
-	return r.hasStalledDisk() && r.subject.MapStatus(r.t).Evicted > 0
+	return r.hasOutdatedState() && r.subject.MapStatus(r.t).Evicted > 0
 }
 
-func (s beginStory) hasStalledDisk() bool {
-	return s.ways[0].name == "stalled-disk" || s.ways[1].name == "stalled-disk"
+// hasOutdatedState reports whether the subject starts with a state that is behind.
+func (s beginStory) hasOutdatedState() bool {
+	return slices.ContainsFunc(s.ways[:], func(w wayToBegin) bool { return w.name == "stalled-disk" || w.name == "lost-tail" })
 }
 
 // wantKeys holds the first law.
