@@ -9,6 +9,8 @@ remove | 0)
 	# Hooks that are left in the kernel cost time on each update of a map. The files tally_… stay:
 	# without them, the next agent would count again what counters have from other hosts.
 	rm -rf /sys/fs/bpf/mapgossip/capture_* /sys/fs/bpf/mapgossip/mapgossip_link_*
+	# A killed agent leaves its last records here. Its mark state_behind_… stays, and says that they are missing.
+	rm -rf /sys/fs/bpf/mapgossip/state_tail_*
 	rmdir /sys/fs/bpf/mapgossip 2>/dev/null || true # not empty, or not there
 	;;
 upgrade | 1)

@@ -30,6 +30,8 @@ func TestRemove(t *testing.T) {
 		{"remove", notes + " " + capture + " " + other, notes},
 		{"0", notes + " " + capture, notes},
 		{"purge", notes, notes},
+		{"remove", "state_behind_01 state_tail_01", "state_behind_01"},
+		{"upgrade", "state_behind_01 state_tail_01", "state_behind_01 state_tail_01"},
 		{"remove", capture, ""},
 		{"remove", "", ""},
 		{"upgrade", capture + " " + notes, capture + " " + notes},
