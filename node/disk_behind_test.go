@@ -332,3 +332,51 @@ func TestStallKeepsCounts(t *testing.T) {
 		wantCounted(t, []*nodetest.Host{a, b}, 1, counted(8, 8*1500, 0))
 	})
 }
+
+// TestKillWithTailRollsNothingBack kills a receiver whose last value is only in its pinned memory.
+// Only a start that misses that memory counts as behind, which a stalled snapshot lets the test see.
+func TestKillWithTailRollsNothingBack(t *testing.T) {
+	for name, lose := range map[string]func(*mortalHost){
+		"kept":      func(*mortalHost) {},
+		"lost pin":  func(h *mortalHost) { h.tail = nil },
+		"lost both": (*mortalHost).loseOwnPins,
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				story := beginStory{mapType: mapwatch.TypeHash, capture: "hooks", hasTail: true}
+				r := &beginRun{beginStory: story, t: t, want: map[int]bool{}}
+				r.startHosts()
+				a, b := r.peer, r.subject
+				for _, h := range []*mortalHost{a, b} {
+					h.options.Expire = time.Hour // In such a map, a change during the downtime wins.
+					r.configure(h)
+				}
+				r.pass(7 * time.Second)
+				ops := b.Disk.Ops()
+				a.set(listedKey, 2)
+				r.pass(100 * time.Millisecond)
+				if tenant := b.elements()[listedKey].tenant; tenant != 2 || b.Disk.Ops() != ops {
+					t.Fatalf("the receiver has tenant %d after %d calls to its disk", tenant, b.Disk.Ops()-ops)
+				}
+				b.kill()
+				lose(b)
+				a.set(listedKey, 3)
+				r.pass(time.Second)
+				b.Disk.Stall(fakefs.Rename)
+				b.start()
+				r.pass(time.Second)
+				if s, err := b.Status(t.Context()); err != nil || (s.StateError == "") != (name == "kept") {
+					t.Errorf("state error %q, %v", s.StateError, err)
+				}
+				b.Disk.Resume()
+				r.awaitSync()
+				if tenant := a.elements()[listedKey].tenant; tenant != 3 {
+					t.Errorf("the key went back to tenant %d", tenant)
+				}
+				if b.stop(); b.tail != nil || b.Disk.Mount().ReadMark() != "" {
+					t.Error("a clean stop has left the tail or its mark")
+				}
+			})
+		})
+	}
+}
