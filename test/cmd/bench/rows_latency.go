@@ -174,23 +174,6 @@ func idleAgents(fields string) (*flow, error) {
 	return f, nil
 }
 
-// wakesWithFields returns how many threads one change wakes in a map with fields. Only this count
-// shows that an ordinary system call has got onto the path of such a change.
-func (b *bench) wakesWithFields() (_ uint64, err error) {
-	f, err := idleAgents("value[8:16]: time\nvalue[16:24]: local")
-	if err != nil {
-		return 0, err
-	}
-	defer func() { err = errors.Join(err, f.endCarrier(), f.close()) }()
-	all, err := inTurn(b.latencyChanges(), f.carrier("Agent", latencyChanges))
-	if err != nil {
-		return 0, err
-	}
-	return percentile(all[0].wakes, 50), nil
-}
-
-func (b *bench) latencyChanges() uint64 { return min(latencyChanges, b.entries/250) }
-
 // latencies measures single changes while so many other processes compute. It returns the results of
 // the agents, the bare pipe, conntrackd and the further carriers, in that order.
 func (b *bench) latencies(computing int, further ...carrier) (_ []carried, err error) {
@@ -216,19 +199,22 @@ func (b *bench) latencies(computing int, further ...carrier) (_ []carried, err e
 		}()
 	}
 	carriers := []carrier{a.carrier("Agent", b.entries), p.carrier("PipeWriter", b.entries), t.carrier()}
-	return inTurn(b.latencyChanges(), append(carriers, further...)...)
+	return inTurn(min(latencyChanges, b.entries/250), append(carriers, further...)...)
 }
 
-func latencyRow(b *bench) ([]line, error) {
-	all, err := b.latencies(0)
+func latencyRow(b *bench) (_ []line, err error) {
+	// Only the count of wake-ups shows an ordinary system call on the path of a change with fields.
+	f, err := idleAgents("value[8:16]: time\nvalue[16:24]: local")
 	if err != nil {
 		return nil, err
 	}
-	fieldWakes, err := b.wakesWithFields()
+	defer func() { err = errors.Join(err, f.endCarrier(), f.close()) }()
+	all, err := b.latencies(0, f.carrier("Agent", latencyChanges))
 	if err != nil {
 		return nil, err
 	}
 	agents, pipe, conntrackd := all[0], all[1], all[2]
+	fieldWakes := percentile(all[3].wakes, 50)
 	cpu, conntrackdCPU := percentile(agents.cpu, 50), percentile(conntrackd.cpu, 50)
 	wakes, pipeWakes := percentile(agents.wakes, 50), percentile(pipe.wakes, 50)
 	return []line{{
