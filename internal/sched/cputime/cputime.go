@@ -21,7 +21,7 @@ type Stopwatch func() (stop func() time.Duration)
 // For returns the Stopwatch for work on the maps of a kernel. Any other kernel than this host's may
 // be a simulation, in which only its own clock may show how long work takes.
 func For(kernel mapwatch.Kernel) Stopwatch {
-	if _, isHost := kernel.(*mapwatch.Host); isHost {
+	if mapwatch.IsHost(kernel) {
 		return OnThread
 	}
 	return Elapsed(kernel.Now)
