@@ -20,6 +20,7 @@ type Map struct {
 	Closed    bool // There is no kernel map. The Map merges entries, and writes nothing.
 	NoValues  bool // Records of updates lack the value.
 	NoRecords bool // The kernel map has no hooks.
+	ScansRest bool // Scans have been put off since the last complete read, so any value may have changed.
 
 	on       policies
 	lastRead int64 // See SetLastRead.

@@ -38,7 +38,8 @@ func (m *Map) Receive(e *crdt.Entry, from string, joining bool, now int64) (_ cr
 	if !m.merge(c) {
 		return m.end(c)
 	}
-	if kernelHasValue := c.Same && c.Base == 0; !kernelHasValue || c.MustWrite {
+	kernelHasValue := c.Same && c.Base == 0 && !m.ScansRest
+	if !kernelHasValue || c.MustWrite {
 		m.queueReceived(c)
 	}
 	return m.end(c)

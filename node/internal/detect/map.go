@@ -42,7 +42,6 @@ type Map struct {
 	changesFrom int64 // The latest change scan, or else the first scan, began at this time.
 	readFrom    int64 // Of the complete scans of any kind, the one that began last began at this time.
 	awaited     int64 // A feature waits for a scan that begins after this time, see Scanner.Hurry.
-	restedAt    int64 // A regular scan was last put off at this time, see Scanner.restsAt.
 
 	missedBeat int64 // The latest beat during the running scan came at this time. It is 0 if none came.
 	lag        int64 // The latest scan began this many nanoseconds after the beat at which it was due.
@@ -102,6 +101,7 @@ func (m *Map) noteScanned(began, ended int64, work time.Duration) {
 func (sc *Scanner) noteRead(m *Map, began int64) {
 	m.readFrom = max(m.readFrom, began)
 	m.State.SetLastRead(sc.host.Wall(m.readFrom))
+	m.State.ScansRest = false
 }
 
 // notePass notes that a full scan or a change scan has just ended.

@@ -32,7 +32,7 @@ func (sc *Scanner) startAtBeat(ctx context.Context, m *Map, beat int64) {
 	switch {
 	case !m.mayStart(), !isUrgent && !m.outdated(due):
 	case !isUrgent && sc.restsAt(m, due):
-		m.restedAt = due
+		m.State.ScansRest = true
 		m.delays.rested(due)
 	default:
 		sc.start(ctx, m)

@@ -38,7 +38,7 @@ func (m *Map) countAgrees() bool {
 // EndRest requests a scan if the map's regular scans rest, for a caller that compares with the whole
 // store. It returns nil if they do not.
 func (sc *Scanner) EndRest(ctx context.Context, m *Map) *Request {
-	if m.restedAt <= m.Scans.ReadFrom || !m.isLive() {
+	if !m.State.ScansRest || !m.isLive() {
 		return nil
 	}
 	return sc.Request(ctx, m, false)

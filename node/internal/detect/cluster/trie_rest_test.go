@@ -87,8 +87,26 @@ func TestRestIsReported(t *testing.T) {
 	})
 }
 
+// TestRenewalDuringARest checks that an operator's write on another host also wins if it repeats the
+// entry's value, against a program's earlier write that no scan has seen.
+func TestRenewalDuringARest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := countedPair(t, costlyScan)
+		a.set(t, 3, closed)
+		nodetest.Pass(2 * time.Second)
+		if _, err := b.Put(t.Context(), "flows", text(3), text(synSent)); err != nil {
+			t.Fatal(err)
+		}
+		nodetest.Pass(time.Minute)
+		if !a.holds(3, synSent) || !b.holds(3, synSent) {
+			t.Errorf("the hosts have %x and %x", a.Map.Content(), b.Map.Content())
+		}
+	})
+}
+
+func text(n int) string { return hex.EncodeToString(nodetest.Number(n)) }
+
 func TestChangesDuringARest(t *testing.T) {
-	text := func(n int) string { return hex.EncodeToString(nodetest.Number(n)) }
 	swap := func(t *testing.T, a firewallHost) {
 		a.RemoveKeys(t, 0, 1)
 		a.Write(t, 10, synSent)
