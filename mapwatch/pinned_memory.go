@@ -13,8 +13,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// memoryPinPrefix begins the file name of each pin of PinnedMemory.
-const memoryPinPrefix = "state_tail_"
+const (
+	memoryPinPrefix = "state_tail_"      // The file name of each pin of PinnedMemory begins with this.
+	memoryMapName   = ownPrefix + "tail" // Each map of PinnedMemory has this name.
+)
 
 // PinnedMemory maps memory that lasts as long as its pin in a BPF file system, and that only this
 // user can open. If the pin is missing, PinnedMemory creates it and its directory, and the memory has
@@ -22,7 +24,7 @@ const memoryPinPrefix = "state_tail_"
 //
 // Call release once, after the last access. It unmaps the memory, and can also remove the pin.
 func PinnedMemory(pin string, size int) (memory []byte, release func(unpin bool) error, err error) {
-	spec := &ebpf.MapSpec{Name: ownPrefix + "tail", Type: ebpf.Array, KeySize: 4, ValueSize: uint32(size), MaxEntries: 1, Flags: unix.BPF_F_MMAPABLE}
+	spec := &ebpf.MapSpec{Name: memoryMapName, Type: ebpf.Array, KeySize: 4, ValueSize: uint32(size), MaxEntries: 1, Flags: unix.BPF_F_MMAPABLE}
 	m, err := openPrivateMap(pin, spec)
 	if err != nil {
 		return nil, nil, fmt.Errorf("open memory %s: %w", pin, err)

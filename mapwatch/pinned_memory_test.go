@@ -36,6 +36,19 @@ func TestPinnedMemoryLastsAsLongAsItsPin(t *testing.T) {
 	}
 }
 
+// An agent that replicated its pinned memory would save each change of that memory in it.
+func TestPinnedMemoryIsNoTarget(t *testing.T) {
+	pin := filepath.Join(need.BPFFS(t), "state_tail_01")
+	_, release, err := mapwatch.PinnedMemory(pin, 4096)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer release(true)
+	if _, err := openHost(t).Open(pin); !errors.Is(err, mapwatch.ErrType) {
+		t.Errorf("got %v, want a refusal", err)
+	}
+}
+
 func TestPinnedMemoryRefusesASharedPin(t *testing.T) {
 	for name, share := range map[string]func(pin string) error{
 		"mode":  func(pin string) error { return os.Chmod(pin, 0o640) },
