@@ -220,6 +220,7 @@ func copyTail(tail state.Tail) state.Tail {
 		return nil
 	}
 	copied := make(state.Tail, len(tail))
+	//lint:ignore S1001 The race detector watches copy even in such a function.
 	for i := range tail {
 		copied[i] = tail[i]
 	}
