@@ -45,7 +45,8 @@ func runLeave(ctx context.Context, c *call) error {
 // and its state directory. started is when the agent started, or zero if that is unknown.
 func awaitEnd(ctx context.Context, at api.Endpoint, started time.Time) error {
 	const remedy = "read its log, and make sure that its process has ended before you start another agent"
-	polling, cancel := context.WithTimeout(ctx, stopLimit)
+	deadline := time.Now().Add(stopLimit)
+	polling, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 	agent := api.Client{At: []api.Endpoint{at}}
 	var cause error
@@ -54,8 +55,9 @@ func awaitEnd(ctx context.Context, at api.Endpoint, started time.Time) error {
 		if err == nil {
 			return nil
 		}
-		// A poll that the limit has cut short says less than the one before it.
-		if cause == nil || polling.Err() == nil {
+		// A poll that the limit has cut short says less than the one before it. A socket can
+		// notice the deadline before the context does.
+		if cause == nil || time.Now().Before(deadline) {
 			cause = err
 		}
 		time.Sleep(endPoll)
