@@ -72,7 +72,8 @@ func TestPageNamesNoWriterOfCommand(t *testing.T) {
 	}
 }
 
-// TestPageFollowsInManyTabs: a browser opens six HTTP/1.1 connections to a proxy. More tabs than that follow, each another map.
+// TestPageFollowsInManyTabs: a browser opens six HTTP/1.1 connections to a proxy. More tabs than
+// that follow, each another map.
 func TestPageFollowsInManyTabs(t *testing.T) {
 	host := kernel.NewKernel(nil)
 	var maps []node.MapConfig

@@ -256,7 +256,7 @@ func TestPageSpeaks(t *testing.T) {
 	p.says("#headline", "Not in sync")
 	p.says("#matrix", "= equal")
 	for _, must := range []struct{ expression, why string }{
-		{`document.querySelector('#headline').parentElement.role === 'status'`, "the verdict is told when it changes"},
+		{`document.querySelector('#headline').parentElement.role === 'status'`, "the verdict is announced when it changes"},
 		{`[...document.querySelectorAll('thead th')].every(th => th.scope === 'col')`, "headings of columns are told as such"},
 		{`[...document.querySelectorAll('tbody tr')].every(tr => tr.cells[0].scope === 'row')`, "rows have headings"},
 		{`[...document.querySelectorAll('input, select')].every(e => e.labels.length === 1)`, "what can be filled in has a label"},
