@@ -243,22 +243,31 @@ func (l *LoaderKeys) recorded(s *engine.Sighting) {
 	if isWrite := r.Kind == mapwatch.Updated || r.Kind == mapwatch.Touched; !isWrite || !s.Known {
 		return
 	}
+	if l.isNoted(s.Slot) {
+		return
+	}
 	h := l.m.Keys.History(s.Slot)
 	mayBeEcho := r.Context == mapwatch.ContextUnknown && h.ApplyStart <= r.Captured && r.Captured <= h.ApplyEnd
 	if !mayBeEcho {
-		l.wrote(s.Slot)
+		e, _ := l.m.Store.At(s.Slot)
+		l.wrote(s.Slot, &e)
 	}
 }
 
-// wrote notes that a program has written the key in a slot after the first scan. That program can be an
-// operator's tool, so the loader cannot take such a value back.
-func (l *LoaderKeys) wrote(slot crdt.Slot) {
+// isNoted reports whether the notes already say that a program has written a key in this kernel map.
+func (l *LoaderKeys) isNoted(slot crdt.Slot) bool {
+	return l.notes.at(slot) >= NoteWritten && !l.stale.Has(slot) && !l.omitted.Has(slot)
+}
+
+// wrote notes that a program has written the key of the entry e after the first scan. That program can
+// be an operator's tool, so the loader cannot take such a value back.
+func (l *LoaderKeys) wrote(slot crdt.Slot, e *crdt.Entry) {
 	isLoaders := l.starting || l.omitted.Has(slot)
 	if !isLoaders || !l.m.Options.IsList() {
 		return
 	}
 	l.omitted.Remove(slot)
-	if e, _ := l.m.Store.At(slot); l.isLive(&e) {
+	if l.isLive(e) {
 		l.stale.Remove(slot)
 		l.renote(slot, max(l.notes.at(slot), NoteWritten))
 	}
@@ -268,7 +277,7 @@ func (l *LoaderKeys) merged(c *engine.Change) {
 	l.changed(c)
 	switch c.Cause {
 	case engine.ByProgram:
-		l.wrote(c.Slot)
+		l.wrote(c.Slot, &c.Entry)
 	case engine.ByOperator:
 		l.edited(c.Slot)
 	}
@@ -284,10 +293,9 @@ func (l *LoaderKeys) changed(c *engine.Change) {
 	if !isFollowed && !(missesDeletes && m.Options.IsList()) {
 		return
 	}
-	e, _ := m.Store.At(slot)
 	onlyBringsTimes := m.Values.Steady != nil && c.Known && c.Was.Version == c.Version
 	switch {
-	case !l.isLive(&e):
+	case !l.isLive(&c.Entry):
 		l.omitted.Remove(slot)
 		// A list that the loader has saved still has a key whose delete has missed the kernel map.
 		if note != NoteNone || missesDeletes {
@@ -296,7 +304,7 @@ func (l *LoaderKeys) changed(c *engine.Change) {
 		if note == NoteNone && m.Phase == policy.Refilling && !m.Options.SendOnly {
 			l.stale.Add(slot)
 		}
-	case l.fresh && note != NoteNone && l.start.FirstRead.agrees(slot, &e):
+	case l.fresh && note != NoteNone && l.start.FirstRead.agrees(slot, &c.Entry):
 		l.notes.set(slot, NoteCurrent)
 	case note == NoteCurrent && !onlyBringsTimes:
 		l.notes.set(slot, NoteWritten)
