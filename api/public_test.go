@@ -41,10 +41,11 @@ type marks struct {
 	texts   []string
 	numbers map[float64]bool // A metric has a number as a float.
 	number  *regexp.Regexp
+	clean   map[string]bool // clean has the lines without a mark, because answers repeat most lines.
 }
 
 func newMarks() marks {
-	m := marks{numbers: make(map[float64]bool), number: regexp.MustCompile(`\d\.\d+e\+\d+|\d{9,}`)}
+	m := marks{numbers: make(map[float64]bool), clean: make(map[string]bool), number: regexp.MustCompile(`\d\.\d+e\+\d+|\d{9,}`)}
 	for i := range markCount {
 		reversed := mark(i)
 		slices.Reverse(reversed)
@@ -69,10 +70,14 @@ func (m marks) find(text string) string {
 		return m.numbers[n]
 	}
 	for line := range strings.Lines(text) {
+		if m.clean[line] {
+			continue
+		}
 		hasText := slices.ContainsFunc(m.texts, func(form string) bool { return strings.Contains(line, form) })
 		if hasText || slices.ContainsFunc(m.number.FindAllString(line, -1), isMarked) {
 			return line
 		}
+		m.clean[line] = true
 	}
 	return ""
 }
