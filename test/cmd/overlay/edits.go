@@ -54,6 +54,9 @@ func edits() []edit {
 		// page faults.
 		{"runtime/mem.go", "func sysMap(", "\n}", "; if exact.on { sysHugePage(v, n) }\n}"},
 
+		// Agents start many short goroutines, and growing their stacks would take a tenth of the time.
+		{"runtime/stack.go", "func gcComputeStartingStackSize(", "", "if exact.on { return }"},
+
 		// A context keeps its children in a map of pointers.
 		{"context/context.go", "type cancelCtx ", "]struct{}", "]uint64"},
 		{"context/context.go", "func (c *cancelCtx) propagateCancel(", "]struct{}", "]uint64"},
@@ -94,6 +97,9 @@ func exactInit() {
 		exact.seed = exactMix(exact.seed + uint64(c))
 	}
 	exact.on, exact.state = text != "", ^exact.seed
+	if exact.on {
+		startingStackSize = 16 << 10
+	}
 }
 
 // exactRestart makes a bubble independent of how many numbers and time slices the process has used.
