@@ -7,7 +7,7 @@ notes: |
   on the host may use the same ones. Run the same script on all hosts.
   count(), sum(), avg(), stats(), hist() and lhist() add up. The agent holds min() and max() back.
   Use no key that belongs to one host, such as pid or kstack.
-  Do not clear() or zero() a map, because hosts cannot sum it then. 'mapgossip put NAME KEY 0 --counters' resets one on all hosts.
+  clear() and zero() reset no total, and can lose the last counts. 'mapgossip put NAME KEY 0 --counters' resets one on all hosts.
 maps:
   - name: AT_*
     fields: {value: count up}
