@@ -40,11 +40,18 @@ GOTEST = $(GO) test -count=1 -vet=off -timeout $(TIMEOUT) $(if $(WITH_HOOKS),$(I
 # sudo passes no variable on.
 STRICT = $(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) MAPGOSSIP_SEED=$${MAPGOSSIP_SEED:-}
 ROOTTEST = $(STRICT) $(GOTEST)
-RACETEST = $(STRICT) CGO_ENABLED=1 $(GOTEST) -race
+
+# By default, the race detector sleeps for a second at the end of each package.
+RACETEST = $(STRICT) CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 $(GOTEST) -race
+
+# Lists those of some packages in which the race detector can find something: their code or their tests
+# start goroutines, use a lock, or import a package that calls them from its goroutines.
+CONCURRENCY := ^\s*go [a-z(]|\.Go\(|\bchan\b|"(sync|sync/atomic|testing/synctest|net/http)"|/(fanout|nodetest|agenttest)"
+concurrent = $(GO) list -f '{{.ImportPath}} {{.Dir}}' $(1) | while read -r path dir; do ! grep -qE '$(CONCURRENCY)' "$$dir"/*.go || echo $$path; done
 
 .PHONY: help cluster cluster-tools check-tools test-readme test-proxy test-guides build install release generate demo test check soak test-long test-alerts test-openapi test-hosts test-chaos test-race test-hooks test-everyday test-combinations explore kernels test-kernels debian-tools test-host incidents example example-quota example-tools chaos churn fuzz test-bench lint generated tidy programs bench bench-compare bench-parts
 
-# Nothing computes beside an emulator: that starves its guests.
+# Nothing computes beside emulated hosts: that starves them. The gate and the soak say which stages can share the machine.
 .NOTPARALLEL:
 
 # help lists these targets first, in this order.
@@ -95,7 +102,8 @@ endif
 %-fexit:
 	@$(MAKE) --no-print-directory $* HOOKS=1
 
-GATE := check-tools lint tidy generated test test-long test-hosts test-alerts test-openapi test-chaos test-race test-hooks test-everyday test-everyday-fexit test-combinations test-readme test-proxy test-guides
+# The stages with a plus between them mostly wait.
+GATE := check-tools lint tidy generated test test-long test-hosts test-alerts test-openapi test-chaos test-race test-hooks test-everyday-fexit + test-everyday + test-combinations + test-readme + test-proxy + test-guides
 check: ## the gate, which CI runs: lint, the long tests, three emulated hosts, the race detector, the hooks on a real kernel, the README
 	@$(ROOT) true # The stages then need no password.
 	@skipped=$$(mktemp); trap 'rm -f "$$skipped"' EXIT; SKIPPED_TESTS=$$skipped MAPGOSSIP_SEED= RECORD= .ci/stages $(GATE)
@@ -133,9 +141,9 @@ test-chaos:
 	MAPGOSSIP_CHAOS=32 $(GOTEST) -run '^Test(Twins|TwinsBestEffort|TwinMoves|NumberedTwin|Returns)$$' ./test/chaos
 
 # The race detector makes tests take five times as long, so only the soak runs the long ones with it.
-# The engine and its policies have no goroutines.
+# The engine and the counters have no goroutines but those that divide the work of their tests.
 test-race:
-	$(RACETEST) -short ./node/... ./test/sim ./test/simnet ./gossip/... ./mapwatch ./mapwatch/internal/... ./api $$($(GO) list ./internal/... | grep -vE '/internal/(engine|conn|counter|restore|reconcile)(/|$$)')
+	$(RACETEST) -short $$($(call concurrent,./node/... ./api ./gossip/... ./internal/... ./mapwatch ./mapwatch/internal/... ./test/sim ./test/simnet) | grep -vE '/internal/(engine|counter)$$')
 
 test-hooks: # every test of the hooks, in two guests of one core each; test/cmd/kernels/suite.go says of which ones only a sample
 	$(GO) run ./test/cmd/kernels -suites gate -kernels 6.12 -preempt full

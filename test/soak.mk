@@ -1,9 +1,11 @@
 # The soak: the long tests. docs/contributing/testing.md says how long the default parts take, and
 # which changes need the other parts. .github/workflows/soak.yml runs all parts each week.
 
-PARTS ?= twins moves chaos-1 limits ordinary planted fuzz race everyday everyday-fexit combinations test-fexit readme-fexit nat nat-fexit tutorial blocklist fresh-trixie
+# The parts with a plus between them run at the same time: each uses one core, or mostly waits.
+PARTS ?= twins moves chaos-1 limits ordinary planted race everyday-fexit + test-fexit + combinations fuzz + readme-fexit + nat-fexit + everyday + nat + tutorial + blocklist fresh-trixie
 
 # A part is the target soak-PART, unless its suite already has a target with another name.
+target.+ := +
 target.bench := test-bench
 target.debian := test-host
 target.explore := explore
@@ -21,7 +23,7 @@ soak: ## PARTS="moves nat hooks-6.12": the long tests, by default those for a re
 	@FUZZ=20s RECORD='$(if $(OTHER_SETTINGS),,$(SOAK_RECORD))' .ci/stages -k $(foreach part,$(PARTS),$(or $(target.$(part)),soak-$(part)))
 
 soak-race: check-tools # but for three packages that only read files and run programs built without the detector
-	$(RACETEST) $$($(GO) list ./... | grep -vE '/test(/deploy|/upgrade)?$$')
+	$(RACETEST) $$($(call concurrent,./...) | grep -vE '/test(/deploy|/upgrade)?$$')
 
 soak-sockets:
 	$(ROOTTEST) -tags realtime $$(git grep -l '^//go:build.* realtime' -- '*_test.go' | xargs dirname | sort -u | sed 's,^,./,')

@@ -4,6 +4,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
+	"strings"
 	"testing"
 )
 
@@ -37,6 +39,31 @@ func TestSoakGoesOn(t *testing.T) {
 		shell(step.before + `; : >"$RAN"; ! "$STAGES" -k good bad`)
 		if got, err := os.ReadFile(ran); err != nil || string(got) != step.want {
 			t.Errorf("after %q, these stages ran: %q, %v; want %q", step.before, got, err, step.want)
+		}
+	}
+}
+
+// TestStagesRunTogether: the targets on both sides of a plus run at the same time, and one that fails ends the run.
+func TestStagesRunTogether(t *testing.T) {
+	stages, err := filepath.Abs("../.ci/stages")
+	if err != nil {
+		t.Fatal(err)
+	}
+	// Neither end of a named pipe opens without the other.
+	const makefile = "pipe:\n\t@mkfifo pipe\nwrites:\n\t@timeout 300 sh -c 'echo hello >pipe'\nreads:\n\t@timeout 300 cat pipe; false\nlater:\n"
+	c := exec.Command(stages, "pipe", "writes", "+", "reads", "later")
+	c.Dir = t.TempDir()
+	c.Env = []string{"PATH=" + os.Getenv("PATH")}
+	if err := os.WriteFile(filepath.Join(c.Dir, "Makefile"), []byte(makefile), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	out, err := c.CombinedOutput()
+	if err == nil || strings.Contains(string(out), "later") {
+		t.Errorf("the run went on after a failure: %v\n%s", err, out)
+	}
+	for _, want := range []string{`(?m)^== reads\nhello$`, `(?m)^writes .* passed$`, `(?m)^reads .* FAILED$`} {
+		if !regexp.MustCompile(want).Match(out) {
+			t.Errorf("the output lacks %s:\n%s", want, out)
 		}
 	}
 }

@@ -29,8 +29,9 @@ func TestEverySuiteRuns(t *testing.T) {
 	targets := strings.Fields(submatches(`^GATE := (.*)`, makefile)[0])
 	parts := append(submatches(`^PARTS \?= (.*)`, makefile), submatches(`^ {10}- (\w.*)`, string(workflow))...)
 	for part := range strings.FieldsSeq(strings.Join(parts, " ")) {
-		targets = append(targets, append(submatches(`^target\.`+part+` := (.*)`, makefile), "soak-"+part)[0])
+		targets = append(targets, append(submatches(`^target\.`+regexp.QuoteMeta(part)+` := (.*)`, makefile), "soak-"+part)[0])
 	}
+	targets = slices.DeleteFunc(targets, func(target string) bool { return target == "+" })
 	makes := func(rule, target string) bool {
 		matches, _ := path.Match(strings.ReplaceAll(rule, "%", "*"), strings.TrimSuffix(target, "-fexit"))
 		return matches
