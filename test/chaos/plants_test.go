@@ -126,7 +126,7 @@ var chaosPlants = []chaosPlant{
 		file:  "../../internal/conn/use.go",
 		old:   "return u.keys.seen(slot) != u.shows(kernel) &&",
 		new:   "return false && u.keys.seen(slot) != u.shows(kernel) &&",
-		story: "forgotten-while-in-use.txt",
+		story: "clock-behind-makes-flows-look-old.txt",
 		rule:  "flow lost",
 	},
 	{
