@@ -333,6 +333,36 @@ func TestStallKeepsCounts(t *testing.T) {
 	})
 }
 
+// TestRenameAfterKill: the pinned memory has the old name, so the renamed host misses it, but keeps its state.
+func TestRenameAfterKill(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		story := beginStory{mapType: mapwatch.TypeHash, capture: "hooks", hasTail: true}
+		r := &beginRun{beginStory: story, t: t, want: map[int]bool{}}
+		r.startHosts()
+		a, b := r.peer, r.subject
+		r.pass(7 * time.Second) // The first keys reach the disk.
+		a.set(listedKey, 2)
+		r.pass(100 * time.Millisecond)
+		b.kill()
+		b.tail = nil
+		b.Config.Node += ".example"
+		a.set(listedKey, 3)
+		const written, deleted = sharedKeys - 1, sharedKeys - 2
+		b.set(written, 4)
+		b.set(deleted, 0)
+		r.pass(time.Second)
+		b.start()
+		r.pass(beginSettled)
+		for _, h := range []*mortalHost{a, b} {
+			for key, want := range map[int]uint64{listedKey: 3, written: 4, deleted: 0} {
+				if tenant := h.elements()[key].tenant; tenant != want {
+					t.Errorf("%s has tenant %d at key %d, want %d", h.Name, tenant, key, want)
+				}
+			}
+		}
+	})
+}
+
 // TestKillWithTailRollsNothingBack kills a receiver whose last value is only in its pinned memory.
 // Only a start that misses that memory counts as behind, which a stalled snapshot lets the test see.
 func TestKillWithTailRollsNothingBack(t *testing.T) {

@@ -49,6 +49,9 @@ func (w *Writer) ExpectTail() {
 // EndTail makes UsesTail false, and lets Close remove the Tail. Call it before the last Meta.
 func (w *Writer) EndTail() { w.tailEnded = true }
 
+// SaysBehind reports whether the text of a Mark says that the state is behind even with its Tail.
+func SaysBehind(note string) bool { return note != "" && !isTailMark(note) }
+
 func isTailMark(note string) bool { return strings.HasSuffix(note, tailSuffix) }
 
 // stash saves the next Batch in the Tail, and reports whether that has worked. Metadata always goes
