@@ -2,7 +2,7 @@
 # which changes need the other parts. .github/workflows/soak.yml runs all parts each week.
 
 # The parts with a plus between them run at the same time: each uses one core, or mostly waits.
-PARTS ?= twins moves chaos-1 limits ordinary planted race everyday-fexit + test-fexit + combinations fuzz + readme-fexit + nat-fexit + everyday + nat + tutorial + blocklist fresh-trixie
+PARTS ?= twins moves chaos-1 limits ordinary planted race combinations everyday-fexit + test-fexit fuzz + readme-fexit + nat-fexit + everyday + nat + tutorial + blocklist fresh-trixie
 
 # A part is the target soak-PART, unless its suite already has a target with another name.
 target.+ := +
