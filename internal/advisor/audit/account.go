@@ -339,8 +339,11 @@ func isAt(m code.Member, f schema.Field, p schema.Place) bool {
 // excludes reports whether a pattern in the configuration excludes a pin.
 func (s Setup) excludes(pin string) bool {
 	return slices.ContainsFunc(s.Configured, func(c option.Parsed) bool {
+		if !option.IsPattern(c.MapConfig) || option.Excludes(c, pin) == "" {
+			return false
+		}
 		pins, _ := s.Kernel.Match(c.Target)
-		return option.IsPattern(c.MapConfig) && option.Excludes(c, pin) != "" && slices.Contains(pins, pin)
+		return slices.Contains(pins, pin)
 	})
 }
 

@@ -479,3 +479,23 @@ func TestAdviceForAnUnusedMap(t *testing.T) {
 		}
 	}
 }
+
+// listingKernel counts how often a directory of pins is listed.
+type listingKernel struct {
+	mapwatch.Kernel
+	listings int
+}
+
+func (k *listingKernel) Match(string) ([]string, error) {
+	k.listings++
+	return nil, nil
+}
+
+// An audit asks this for each map, so a listing for each item would make its cost cubic.
+func TestPlainTargetsExcludeWithoutListing(t *testing.T) {
+	kernel := new(listingKernel)
+	s := Setup{Kernel: kernel, Configured: []option.Parsed{{MapConfig: option.MapConfig{Name: "flows", Target: dir + "flows"}}}}
+	if s.excludes(dir+"other") || kernel.listings != 0 {
+		t.Errorf("the pin is excluded, or the audit has made %d listings", kernel.listings)
+	}
+}
