@@ -46,8 +46,9 @@ RACETEST = $(STRICT) CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 $(GOTEST) -race
 
 # Lists those of some packages in which the race detector can find something: their code or their tests
 # start goroutines, use a lock, or import a package that calls them from its goroutines.
+# The engine and the counters have no goroutines but those that divide the work of their tests.
 CONCURRENCY := ^\s*go [a-z(]|\.Go\(|\bchan\b|"(sync|sync/atomic|testing/synctest|net/http)"|/(fanout|nodetest|agenttest)"
-concurrent = $(GO) list -f '{{.ImportPath}} {{.Dir}}' $(1) | while read -r path dir; do ! grep -qE '$(CONCURRENCY)' "$$dir"/*.go || echo $$path; done
+concurrent = $(GO) list -f '{{.ImportPath}} {{.Dir}}' $(1) | while read -r path dir; do ! grep -qE '$(CONCURRENCY)' "$$dir"/*.go || echo $$path; done | grep -vE '/internal/(engine|counter)$$'
 
 .PHONY: help cluster cluster-tools check-tools test-readme test-proxy test-guides build install release generate demo test check soak test-long test-alerts test-openapi test-hosts test-chaos test-race test-hooks test-everyday test-combinations explore kernels test-kernels debian-tools test-host incidents example example-quota example-tools chaos churn fuzz test-bench lint generated tidy programs bench bench-compare bench-parts
 
@@ -141,9 +142,8 @@ test-chaos:
 	MAPGOSSIP_CHAOS=32 $(GOTEST) -run '^Test(Twins|TwinsBestEffort|TwinMoves|NumberedTwin|Returns)$$' ./test/chaos
 
 # The race detector makes tests take five times as long, so only the soak runs the long ones with it.
-# The engine and the counters have no goroutines but those that divide the work of their tests.
 test-race:
-	$(RACETEST) -short $$($(call concurrent,./node/... ./api ./gossip/... ./internal/... ./mapwatch ./mapwatch/internal/... ./test/sim ./test/simnet) | grep -vE '/internal/(engine|counter)$$')
+	$(RACETEST) -short $$($(call concurrent,./node/... ./api ./gossip/... ./internal/... ./mapwatch ./mapwatch/internal/... ./test/sim ./test/simnet))
 
 test-hooks: # every test of the hooks, in two guests of one core each; test/cmd/kernels/suite.go says of which ones only a sample
 	$(GO) run ./test/cmd/kernels -suites gate -kernels 6.12 -preempt full
@@ -159,7 +159,7 @@ COMBINATIONS = cd test/e2e/combinations && $(ROOTTEST) -tags e2e
 test-combinations: # a sample of soak-combinations
 	$(COMBINATIONS) -run '^TestSample$$'
 
-explore: ## every interleaving that can befall a key, over the real code (20 to 30 minutes of two CPUs)
+explore: ## every interleaving that can befall a key, over the real code (about 35 minutes of two CPUs)
 	MAPGOSSIP_EXPLORE=1 $(GO) test -count=1 -timeout 12h -v -run '^TestExplore' ./internal/engine ./internal/conn
 
 incidents: ## five things go wrong on three hosts, and are found by status and metrics; writes docs/incidents.md
