@@ -254,13 +254,13 @@ func (l *LoaderKeys) recorded(s *engine.Sighting) {
 	}
 }
 
-// isNoted reports whether the notes already say that a program has written a key in this kernel map.
+// isNoted reports whether wrote would change nothing for a key, which saves reading its entry.
 func (l *LoaderKeys) isNoted(slot crdt.Slot) bool {
 	return l.notes.at(slot) >= NoteWritten && !l.stale.Has(slot) && !l.omitted.Has(slot)
 }
 
-// wrote notes that a program has written the key of the entry e after the first scan. That program can
-// be an operator's tool, so the loader cannot take such a value back.
+// wrote notes that a program has written a key after the first scan. e is the key's entry. That program
+// can be an operator's tool, so the loader cannot take such a value back.
 func (l *LoaderKeys) wrote(slot crdt.Slot, e *crdt.Entry) {
 	isLoaders := l.starting || l.omitted.Has(slot)
 	if !isLoaders || !l.m.Options.IsList() {

@@ -54,7 +54,7 @@ func edits() []edit {
 		// page faults.
 		{"runtime/mem.go", "func sysMap(", "\n}", "; if exact.on { sysHugePage(v, n) }\n}"},
 
-		// Agents start many short goroutines, and growing their stacks would take a tenth of the time.
+		// Goroutines keep the large first stack that exactInit sets, because growing stacks is slow.
 		{"runtime/stack.go", "func gcComputeStartingStackSize(", "", "if exact.on { return }"},
 
 		// A context keeps its children in a map of pointers.
